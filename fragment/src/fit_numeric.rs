@@ -50,7 +50,8 @@ impl ScalarUDFImpl for FitNumeric {
 }
 
 fn fit(bytes: &[u8], precision: u8, scale: i8) -> Option<i128> {
-    let digits = match ShortNumeric::decode(bytes).and_then(|value| value.rounded(scale.into(), RoundingMode::Nearest)) {
+    let digits = match ShortNumeric::decode(bytes).and_then(|value| value.rounded(scale.into(), RoundingMode::Nearest))
+    {
         Some(rounded) => rounded.digits(),
         None => match round(&decode(bytes)?, scale.into()).ok()? {
             Numeric::Finite(rounded) => rounded.to_i128()?,

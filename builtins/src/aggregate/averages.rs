@@ -18,7 +18,8 @@ pub(crate) fn averages(state: &[ArrayRef]) -> Result<ArrayRef> {
     let nulls: NullBuffer = (0..sums.len()).map(has_values).collect();
 
     let short = |row| numbers.short(row)?.divided_by(ShortNumeric::new(counts.value(row).into(), 0)?);
-    let general = |row| numbers.value(row)?.divided_by(&Numeric::of_integer(counts.value(row).into())).map_err(numeric_error);
+    let general =
+        |row| numbers.value(row)?.divided_by(&Numeric::of_integer(counts.value(row).into())).map_err(numeric_error);
     compute(sums.len(), Some(nulls), short, &general)
 }
 

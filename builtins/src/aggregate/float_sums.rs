@@ -1,39 +1,102 @@
-//! DataFusion's sums and averages of floats, with SQL's NaN where infinities cancel.
+//! DataFusion's sums and averages of floats, with SQL's NaN where infinities cancel, and PostgreSQL's error where finite
+//! values overflow. A state is checked before it leaves, so one that is not finite stands for such a value.
 
-use arrow::array::{ArrayRef, BooleanArray};
+use arrow::array::{Array, ArrayRef, AsArray, BooleanArray};
+use arrow::datatypes::Float64Type;
 use datafusion::common::{Result, ScalarValue};
 use datafusion::logical_expr::{Accumulator, EmitTo, GroupsAccumulator};
 use meridian_types::nan::CanonicalNan;
 
+use super::deviations::overflow;
+
 #[derive(Debug)]
-pub(crate) struct FloatSum(pub Box<dyn Accumulator>);
+pub(crate) struct FloatSum {
+    inner: Box<dyn Accumulator>,
+    /// Whether a value was NaN or infinite.
+    has_special: bool,
+}
+
+impl FloatSum {
+    pub(crate) fn new(inner: Box<dyn Accumulator>) -> Self {
+        Self { inner, has_special: false }
+    }
+
+    /// The sum is the last of the columns.
+    fn note_specials(&mut self, columns: &[ArrayRef]) {
+        self.has_special = self.has_special || columns.last().is_some_and(|sums| !find_specials(sums).is_empty());
+    }
+
+    fn check(&self, sum: &ScalarValue) -> Result<()> {
+        match sum {
+            ScalarValue::Float64(Some(sum)) if !sum.is_finite() && !self.has_special => Err(overflow()),
+            _ => Ok(()),
+        }
+    }
+}
 
 impl Accumulator for FloatSum {
     fn update_batch(&mut self, values: &[ArrayRef]) -> Result<()> {
-        self.0.update_batch(values)
+        self.note_specials(values);
+        self.inner.update_batch(values)
     }
 
     fn evaluate(&mut self) -> Result<ScalarValue> {
-        Ok(match self.0.evaluate()? {
+        let result = self.inner.evaluate()?;
+        self.check(&result)?;
+
+        Ok(match result {
             ScalarValue::Float64(sum) => ScalarValue::Float64(sum.map(CanonicalNan::with_one_nan)),
             other => other,
         })
     }
 
     fn size(&self) -> usize {
-        self.0.size()
+        self.inner.size()
     }
 
     fn state(&mut self) -> Result<Vec<ScalarValue>> {
-        self.0.state()
+        let state = self.inner.state()?;
+        state.iter().try_for_each(|part| self.check(part))?;
+        Ok(state)
     }
 
     fn merge_batch(&mut self, states: &[ArrayRef]) -> Result<()> {
-        self.0.merge_batch(states)
+        self.note_specials(states);
+        self.inner.merge_batch(states)
     }
 }
 
-pub(crate) struct FloatSums(pub Box<dyn GroupsAccumulator>);
+pub(crate) struct FloatSums {
+    inner: Box<dyn GroupsAccumulator>,
+    /// Whether a value of each group was NaN or infinite. It ends with the last such group.
+    has_special: Vec<bool>,
+}
+
+impl FloatSums {
+    pub(crate) fn new(inner: Box<dyn GroupsAccumulator>) -> Self {
+        Self { inner, has_special: Vec::new() }
+    }
+
+    /// The sum is the last of the columns.
+    fn note_specials(&mut self, columns: &[ArrayRef], groups: &[usize], filter: Option<&BooleanArray>) {
+        for row in columns.last().map(find_specials).unwrap_or_default() {
+            if filter.is_none_or(|filter| filter.is_valid(row) && filter.value(row)) {
+                self.has_special.resize(self.has_special.len().max(groups[row] + 1), false);
+                self.has_special[groups[row]] = true;
+            }
+        }
+    }
+
+    /// Checks the sums of the first groups, and forgets these.
+    fn check(&mut self, sums: &ArrayRef) -> Result<()> {
+        if find_specials(sums).into_iter().any(|group| self.has_special.get(group) != Some(&true)) {
+            return Err(overflow());
+        }
+
+        self.has_special.drain(..sums.len().min(self.has_special.len()));
+        Ok(())
+    }
+}
 
 impl GroupsAccumulator for FloatSums {
     fn update_batch(
@@ -43,26 +106,48 @@ impl GroupsAccumulator for FloatSums {
         filter: Option<&BooleanArray>,
         total_num_groups: usize,
     ) -> Result<()> {
-        self.0.update_batch(values, group_indices, filter, total_num_groups)
+        self.note_specials(values, group_indices, filter);
+        self.inner.update_batch(values, group_indices, filter, total_num_groups)
     }
 
     fn evaluate(&mut self, emit_to: EmitTo) -> Result<ArrayRef> {
-        self.0.evaluate(emit_to).map(CanonicalNan::with_one_nan)
+        let results = self.inner.evaluate(emit_to)?;
+        self.check(&results)?;
+        Ok(results.with_one_nan())
     }
 
     fn state(&mut self, emit_to: EmitTo) -> Result<Vec<ArrayRef>> {
-        self.0.state(emit_to)
+        let states = self.inner.state(emit_to)?;
+        states.last().map_or(Ok(()), |sums| self.check(sums))?;
+        Ok(states)
     }
 
     fn merge_batch(&mut self, states: &[ArrayRef], group_indices: &[usize], total_num_groups: usize) -> Result<()> {
-        self.0.merge_batch(states, group_indices, total_num_groups)
+        self.note_specials(states, group_indices, None);
+        self.inner.merge_batch(states, group_indices, total_num_groups)
     }
 
     fn convert_to_state(&self, values: &[ArrayRef], filter: Option<&BooleanArray>) -> Result<Vec<ArrayRef>> {
-        self.0.convert_to_state(values, filter)
+        self.inner.convert_to_state(values, filter)
     }
 
     fn size(&self) -> usize {
-        self.0.size()
+        self.inner.size() + self.has_special.capacity()
     }
+}
+
+/// The rows that are NaN or infinite. The state of an aggregate with DISTINCT has its values in lists.
+fn find_specials(column: &ArrayRef) -> Vec<usize> {
+    if let Some(lists) = column.as_list_opt::<i32>() {
+        let has_special = |row: &usize| lists.is_valid(*row) && !find_specials(&lists.value(*row)).is_empty();
+        return (0..lists.len()).filter(has_special).collect();
+    }
+    let Some(floats) = column.as_primitive_opt::<Float64Type>() else { return Vec::new() };
+
+    // Only an exponent whose bits are all set carries into the sign. The compiler tests several values at once.
+    let carry = |value: &f64| (value.to_bits() & f64::INFINITY.to_bits()) + f64::MIN_POSITIVE.to_bits();
+    if floats.values().iter().fold(0, |bits, value| bits | carry(value)) >> 63 == 0 {
+        return Vec::new();
+    }
+    (0..floats.len()).filter(|row| floats.is_valid(*row) && !floats.value(*row).is_finite()).collect()
 }

@@ -10,6 +10,7 @@ use datafusion::logical_expr::function::AccumulatorArgs;
 use datafusion::logical_expr::{Accumulator, AggregateUDF, AggregateUDFImpl, Signature};
 use meridian_types::nan::CanonicalNan;
 
+use super::deviations::overflow;
 use super::frame_blocks::FrameAccumulator;
 use super::frame_queue::{FrameQueue, FrameSummary, LANES};
 
@@ -32,8 +33,12 @@ impl FrameSummary for FloatTotal {
     }
 
     fn merge(&mut self, later: Self) -> Result<()> {
-        self.count += later.count;
-        self.sum += later.sum;
+        let sum = self.sum + later.sum;
+        if sum.is_infinite() && self.sum.is_finite() && later.sum.is_finite() {
+            return Err(overflow());
+        }
+
+        *self = Self { count: self.count + later.count, sum };
         Ok(())
     }
 
@@ -46,7 +51,7 @@ impl FrameSummary for FloatTotal {
         }
 
         let count = values.len() + 1 - LANES;
-        Some(sums.map(|sum| Self { count, sum }))
+        sums.iter().all(|sum: &f64| sum.is_finite()).then(|| sums.map(|sum| Self { count, sum }))
     }
 }
 

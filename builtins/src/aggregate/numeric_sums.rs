@@ -322,7 +322,8 @@ mod tests {
                 Numeric::of_decimal(digits, (random.next_u32() % scale_max) as i8)
             };
             let values: Vec<Numeric> = (0..40).map(&mut draw).collect();
-            let total = |values: &[Numeric]| values.iter().fold(Numeric::of_integer(0), |sum, value| sum.plus(value).unwrap());
+            let total =
+                |values: &[Numeric]| values.iter().fold(Numeric::of_integer(0), |sum, value| sum.plus(value).unwrap());
 
             let mut frame = SlidingSum::new(false);
             frame.update_batch(&column(&values)).unwrap();

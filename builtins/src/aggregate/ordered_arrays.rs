@@ -272,12 +272,13 @@ mod tests {
 
         for case in 0..24 {
             let options = SortOptions::new(case % 2 == 0, case % 3 == 0);
-            let call = AggregateExprBuilder::new(Arc::new(AggregateUDF::from(ArrayAgg::default())), vec![col("v", &schema)?])
-                .order_by(vec![PhysicalSortExpr::new(col("k", &schema)?, options)])
-                .with_reversed(case >= 12)
-                .schema(Arc::clone(&schema))
-                .alias("result")
-                .build()?;
+            let call =
+                AggregateExprBuilder::new(Arc::new(AggregateUDF::from(ArrayAgg::default())), vec![col("v", &schema)?])
+                    .order_by(vec![PhysicalSortExpr::new(col("k", &schema)?, options)])
+                    .with_reversed(case >= 12)
+                    .schema(Arc::clone(&schema))
+                    .alias("result")
+                    .build()?;
             assert!(call.groups_accumulator_supported());
 
             let mut draw = |limit: u32| Some((random.next_u32() % (limit + 1)) as i32).filter(|value| *value > 0);

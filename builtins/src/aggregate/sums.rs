@@ -176,7 +176,7 @@ macro_rules! delegate {
                         Box::new(AverageAccumulator(self.inner.accumulator(self.with_inner_type(args)?)?))
                     }
                     SumStrategy::DataFusion if args.return_type().is_floating() => {
-                        Box::new(FloatSum(self.inner.accumulator(args)?))
+                        Box::new(FloatSum::new(self.inner.accumulator(args)?))
                     }
                     SumStrategy::DataFusion => self.inner.accumulator(args)?,
                 })
@@ -213,7 +213,7 @@ macro_rules! delegate {
                         Box::new(GroupedAverages(self.inner.create_groups_accumulator(self.with_inner_type(args)?)?))
                     }
                     _ if args.return_type().is_floating() => {
-                        Box::new(FloatSums(self.inner.create_groups_accumulator(args)?))
+                        Box::new(FloatSums::new(self.inner.create_groups_accumulator(args)?))
                     }
                     _ => self.inner.create_groups_accumulator(args)?,
                 })

@@ -83,7 +83,8 @@ fn found<'a>(
     let texts = strings_of(&columns[0]);
     let has_nulls = columns.iter().any(|column| column.null_count() > 0);
 
-    let one = |row: usize| if has_nulls && !all_valid(columns, row) { None } else { show(find(texts.value(row), row)?) };
+    let one =
+        |row: usize| if has_nulls && !all_valid(columns, row) { None } else { show(find(texts.value(row), row)?) };
     Ok(Arc::new((0..texts.len()).map(one).collect::<StringArray>()))
 }
 
@@ -106,13 +107,17 @@ fn elements_by_index(columns: &[ArrayRef], show: JsonbFormatter) -> Result<Array
 fn values_by_path(columns: &[ArrayRef], show: JsonbFormatter) -> Result<ArrayRef> {
     let paths = columns[1].as_list::<i32>();
     let search = search_for(strings_of(paths.values()));
-    found(columns, show, |text, row| strings_in(paths, row).try_fold(text, |text, step| step_into(text, step?, &search)))
+    found(columns, show, |text, row| {
+        strings_in(paths, row).try_fold(text, |text, step| step_into(text, step?, &search))
+    })
 }
 
 fn values_by_steps(columns: &[ArrayRef], show: JsonbFormatter) -> Result<ArrayRef> {
     let steps: Vec<_> = columns[1..].iter().map(strings_of).collect();
     let search = search_for(steps[0]);
-    found(columns, show, |text, row| steps.iter().try_fold(text, |text, step| step_into(text, step.value(row), &search)))
+    found(columns, show, |text, row| {
+        steps.iter().try_fold(text, |text, step| step_into(text, step.value(row), &search))
+    })
 }
 
 fn step_into<'a>(text: &'a str, step: &str, search: &KeySearch) -> Option<&'a str> {

@@ -191,8 +191,22 @@ pub(super) mod tests {
     use super::*;
 
     /// Strings that look like parts of a document, or end like one another.
-    pub(in crate::json) const WORDS: [&str; 14] =
-        ["a", "b", "", "ab", "é", "{", "}", ", ", ": ", "a\": ", "\"a", "\\", "\n", "a long text, which {fills} a vector"];
+    pub(in crate::json) const WORDS: [&str; 14] = [
+        "a",
+        "b",
+        "",
+        "ab",
+        "é",
+        "{",
+        "}",
+        ", ",
+        ": ",
+        "a\": ",
+        "\"a",
+        "\\",
+        "\n",
+        "a long text, which {fills} a vector",
+    ];
 
     /// A document whose keys and strings are the first `word_count` words.
     pub(in crate::json) fn draw(random: &mut ChaCha8Rng, word_count: usize, depth: u32) -> JsonTree<'static> {

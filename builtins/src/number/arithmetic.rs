@@ -8,7 +8,9 @@ use arrow::buffer::NullBuffer;
 use arrow::compute::kernels::numeric;
 use arrow::datatypes::{ArrowPrimitiveType, DataType, Decimal128Type, Float32Type, Float64Type};
 use datafusion::common::{Result, ScalarValue, internal_err};
-use datafusion::logical_expr::{ColumnarValue, ScalarFunctionArgs, ScalarUDF, ScalarUDFImpl, Signature, Volatility};
+use datafusion::logical_expr::{
+    ColumnarValue, Operator, ScalarFunctionArgs, ScalarUDF, ScalarUDFImpl, Signature, Volatility,
+};
 use meridian_types::nan::CanonicalNan;
 use meridian_types::numeric::{ShortNumeric, write_text};
 use meridian_types::sqlstate::{DIVISION_BY_ZERO, NUMERIC_VALUE_OUT_OF_RANGE};
@@ -94,6 +96,17 @@ static FUNCTIONS: LazyLock<Vec<Arc<ScalarUDF>>> = LazyLock::new(|| {
 #[must_use]
 pub fn functions() -> Vec<Arc<ScalarUDF>> {
     FUNCTIONS.clone()
+}
+
+/// The operator that a function computes, if it adds, subtracts or multiplies integers.
+#[must_use]
+pub fn integer_operator_of(function: &ScalarUDF) -> Option<Operator> {
+    match function.inner().downcast_ref::<CheckedArithmetic>()?.operation {
+        Operation::IntegerAdd => Some(Operator::Plus),
+        Operation::IntegerSubtract => Some(Operator::Minus),
+        Operation::IntegerMultiply => Some(Operator::Multiply),
+        _ => None,
+    }
 }
 
 macro_rules! getters {

@@ -62,7 +62,9 @@ pub(crate) fn functions() -> Vec<Arc<ScalarUDF>> {
         FunctionForm::new(&[Double, Double], Double, |columns| pairs(columns, power)),
     ];
     static SQRT: &[FunctionForm] = &[
-        FunctionForm::new(&[Fractional], Unlimited, |columns| numerics::each(&columns[0], |value| value.square_root(), |value| value.square_root())),
+        FunctionForm::new(&[Fractional], Unlimited, |columns| {
+            numerics::each(&columns[0], |value| value.square_root(), |value| value.square_root())
+        }),
         FunctionForm::new(&[Double], Double, |columns| each(columns, square_root)),
     ];
     of_forms(&[

@@ -25,24 +25,32 @@ pub(crate) fn functions() -> Vec<Arc<ScalarUDF>> {
         // An integer is converted to double precision here, as in PostgreSQL.
         FunctionForm::new(&[BigInt], Double, |columns| signs_of(&columns[0])),
         FunctionForm::new(&[Numeric], Whole, |columns| whole(&columns[0], |value, _| value.signum())),
-        FunctionForm::new(&[Unlimited], Unlimited, |columns| each(&columns[0], |value| ShortNumeric::new(value.digits().signum(), 0), |value| Ok(value.signum()))),
+        FunctionForm::new(&[Unlimited], Unlimited, |columns| {
+            each(&columns[0], |value| ShortNumeric::new(value.digits().signum(), 0), |value| Ok(value.signum()))
+        }),
         FunctionForm::new(&[Double], Double, |columns| doubles(&columns[0], sign)),
     ];
     static CEIL: &[FunctionForm] = &[
         FunctionForm::new(&[BigInt], Double, |columns| signs_or_values(&columns[0])),
         FunctionForm::new(&[Numeric], Whole, |columns| whole(&columns[0], |value, unit| divided(value, unit, 1))),
-        FunctionForm::new(&[Unlimited], Unlimited, |columns| each(&columns[0], |value| value.rounded(0, RoundingMode::Up), |value| ceiling(&value))),
+        FunctionForm::new(&[Unlimited], Unlimited, |columns| {
+            each(&columns[0], |value| value.rounded(0, RoundingMode::Up), |value| ceiling(&value))
+        }),
         FunctionForm::new(&[Double], Double, |columns| doubles(&columns[0], f64::ceil)),
     ];
     static FLOOR: &[FunctionForm] = &[
         FunctionForm::new(&[BigInt], Double, |columns| signs_or_values(&columns[0])),
         FunctionForm::new(&[Numeric], Whole, |columns| whole(&columns[0], |value, unit| divided(value, unit, -1))),
-        FunctionForm::new(&[Unlimited], Unlimited, |columns| each(&columns[0], |value| value.rounded(0, RoundingMode::Down), |value| floor(&value))),
+        FunctionForm::new(&[Unlimited], Unlimited, |columns| {
+            each(&columns[0], |value| value.rounded(0, RoundingMode::Down), |value| floor(&value))
+        }),
         FunctionForm::new(&[Double], Double, |columns| doubles(&columns[0], f64::floor)),
     ];
     static DIV: &[FunctionForm] = &[
         FunctionForm::new(&[Numeric, Numeric], Whole, quotients),
-        FunctionForm::new(&[Exact, Exact], Unlimited, |columns| pairs_of_numerics(columns, ShortNumeric::whole_quotient, |a, b| a.whole_quotient(b))),
+        FunctionForm::new(&[Exact, Exact], Unlimited, |columns| {
+            pairs_of_numerics(columns, ShortNumeric::whole_quotient, |a, b| a.whole_quotient(b))
+        }),
     ];
     static GCD: &[FunctionForm] = &[
         FunctionForm::new(&[Integer, Integer], Integer, |columns| pairs::<Int32Type>(columns, "integer", gcd)),

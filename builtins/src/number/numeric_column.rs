@@ -15,7 +15,10 @@ pub(crate) enum NumericColumn<'a> {
     /// A `numeric` column of release 0.1.0, which does not store how many trailing zeros were written.
     OlderDecimals(&'a [i128]),
     WideDecimals(&'a [i256], i8),
-    Unlimited { offsets: &'a [i64], bytes: &'a [u8] },
+    Unlimited {
+        offsets: &'a [i64],
+        bytes: &'a [u8],
+    },
 }
 
 impl<'a> NumericColumn<'a> {

@@ -26,8 +26,10 @@ pub(crate) fn functions() -> Vec<Arc<ScalarUDF>> {
             FORMS
         }};
     }
-    static ABSOLUTE: &[FunctionForm] =
-        &[FunctionForm::new(&[Exact], Unlimited, |columns| each(&columns[0], |value| Some(value.absolute()), |value| Ok(absolute(value)))).total()];
+    static ABSOLUTE: &[FunctionForm] = &[FunctionForm::new(&[Exact], Unlimited, |columns| {
+        each(&columns[0], |value| Some(value.absolute()), |value| Ok(absolute(value)))
+    })
+    .total()];
     static DOUBLE: &[FunctionForm] = &[
         FunctionForm::new(&[Unlimited], FormType::Double, |columns| doubles(&columns[0])),
         FunctionForm::new(&[FormType::Double], FormType::Double, |columns| Ok(Arc::clone(&columns[0]))),
@@ -35,9 +37,12 @@ pub(crate) fn functions() -> Vec<Arc<ScalarUDF>> {
     static KEY: &[FunctionForm] = &[FunctionForm::new(&[Exact], Bytes, |columns| keys(&columns[0])).total()];
     static KEYS: &[FunctionForm] =
         &[FunctionForm::new(&[FormType::Array], FormType::Keys, |columns| keys_of_lists(&columns[0])).with_shapes()];
-    static NEGATE: &[FunctionForm] =
-        &[FunctionForm::new(&[Exact], Unlimited, |columns| each(&columns[0], |value| Some(value.negated()), |value| Ok(value.negated()))).total()];
-    static VALUE: &[FunctionForm] = &[FunctionForm::new(&[Exact], Unlimited, |columns| each(&columns[0], Some, Ok)).total()];
+    static NEGATE: &[FunctionForm] = &[FunctionForm::new(&[Exact], Unlimited, |columns| {
+        each(&columns[0], |value| Some(value.negated()), |value| Ok(value.negated()))
+    })
+    .total()];
+    static VALUE: &[FunctionForm] =
+        &[FunctionForm::new(&[Exact], Unlimited, |columns| each(&columns[0], Some, Ok)).total()];
     of_forms(&[
         ("double_of", DOUBLE),
         ("numeric_absolute", ABSOLUTE),

@@ -26,7 +26,9 @@ pub(crate) fn rows<const N: usize>(
     function: fn([&Numeric; N]) -> Result<Numeric>,
 ) -> Result<ArrayRef> {
     let numbers = columns.iter().map(NumericColumn::of).collect::<Result<Vec<_>>>()?;
-    let nulls = columns.iter().fold(None, |nulls: Option<NullBuffer>, column| NullBuffer::union(nulls.as_ref(), column.nulls()));
+    let nulls = columns
+        .iter()
+        .fold(None, |nulls: Option<NullBuffer>, column| NullBuffer::union(nulls.as_ref(), column.nulls()));
 
     let general = |row: usize| {
         let mut values = [const { Numeric::NaN }; N];

@@ -153,7 +153,8 @@ mod tests {
         let mut answers = 0;
 
         for case in 0..600 {
-            let any = (u128::from(random.next_u64()) << 63 | u128::from(random.next_u64())) >> (random.next_u32() % 127);
+            let any =
+                (u128::from(random.next_u64()) << 63 | u128::from(random.next_u64())) >> (random.next_u32() % 127);
             let (digits, scale) = match case % 4 {
                 0 => (10_u128.pow(20) + any % 2_000_000 - 1_000_000, 20),
                 1 => ((1 << (case % 127)) - u128::from(case % 8 == 1), case % 3),

@@ -25,6 +25,8 @@ use meridian_fragment::{
     BucketStates, ChunkScanExec, KeyPredicate, RowVector, ScanStrategy, TopRows, any_of, key_predicate, row_predicates,
     split_long_rows, top_rows,
 };
+use meridian_hyperfunctions::failures::function_error;
+use meridian_proto::sqlstate::NUMERIC_VALUE_OUT_OF_RANGE;
 use meridian_proto::{Rejection, Slot, TableId};
 
 use super::source::{Request, RowsRequest};
@@ -295,6 +297,10 @@ impl LeafReader<'_> {
 
     /// Stores the groups where the plan takes them.
     fn hand_over_groups(&self, search: &BucketSearch, open: &RowsRequest) -> DataFusionResult<()> {
+        if search.has_overflowed() {
+            return Err(function_error(NUMERIC_VALUE_OUT_OF_RANGE, "value out of range: overflow"));
+        }
+
         let types: Vec<_> = open.table_schema.fields().iter().map(|field| field.data_type().clone()).collect();
         let states =
             search.take_states(&types).map_err(|error| DataFusionError::External(Box::new(Rejection::from(error))))?;

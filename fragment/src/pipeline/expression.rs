@@ -87,9 +87,15 @@ impl VectorExpr {
 
     /// The values of the wanted rows, and any for the others, on which the expression might fail.
     pub fn selected(&mut self, frame: &mut VectorFrame, wanted: &BooleanArray) -> Result<ArrayRef> {
-        if self.integers.is_some() || self.expr.children().is_empty() {
+        if self.expr.children().is_empty() {
             return self.expanded(frame);
         }
+        if let Some(integers) = &self.integers
+            && let Some(values) = integers.evaluate(frame)?
+        {
+            return expand(Arc::new(values), &self.data_type);
+        }
+
         let rows = self.input(frame)?;
         self.expr.evaluate_selection(&rows, wanted)?.into_array(rows.num_rows())
     }

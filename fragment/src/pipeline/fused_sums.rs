@@ -1,5 +1,6 @@
 //! Counts and exact sums of all groups, updated in one pass over a vector. `sum` and `avg` of one expression share
-//! their sum, and all share one count of rows. A sum of 2^64 values of 64 bits fits its 128 bits.
+//! their sum, and all share one count of rows. So do `sum(x + 1)` and `sum(2 * x)`, which follow from the sum and
+//! the count of `x`. A sum of 2^64 values of 64 bits fits its 128 bits.
 
 use std::sync::Arc;
 
@@ -34,15 +35,23 @@ pub(super) struct FusedSums {
 #[derive(Clone, Copy)]
 pub(super) enum FusedState {
     RowCount,
-    Sum { column: usize, scale: i8 },
+    /// The sum of `value * factor + addend` over the values of a column.
+    Sum {
+        column: usize,
+        scale: i8,
+        factor: i64,
+        addend: i64,
+    },
 }
 
 struct SumColumn {
     argument: IntegerExpr,
+    /// The greatest magnitude at which no expression of the argument overflows; `None` if it is summed as it is.
+    magnitude_max: Option<i64>,
     sums: Vec<i128>,
     /// The rows of each group that the sum lacks; empty until there is one.
     missing: Vec<i64>,
-    /// Whether the last vector had a value beyond 64 bits, and is left to the functions' own accumulators.
+    /// Whether the last vector had too large a value, and is left to the functions' own accumulators.
     is_too_wide: bool,
 }
 
@@ -55,7 +64,13 @@ impl FusedSums {
             "sum" | "avg" | "decimal_sum" | "decimal_avg" => {
                 let scale = Some(digits_of(&argument.data_type)?.1)
                     .filter(|scale| scale.unsigned_abs() <= DECIMAL128_MAX_PRECISION)?;
-                FusedState::Sum { column: self.column_of(argument.integers.as_ref()?), scale }
+                let integers = argument.integers.as_ref()?;
+                match integers.split_linear() {
+                    Some((input, factor, addend, max)) => {
+                        FusedState::Sum { column: self.column_of(input, Some(max)), scale, factor, addend }
+                    }
+                    None => FusedState::Sum { column: self.column_of(integers, None), scale, factor: 1, addend: 0 },
+                }
             }
             _ => return None,
         };
@@ -72,7 +87,7 @@ impl FusedSums {
         let mut whole = Vec::new();
         for column in &mut self.columns {
             column.sums.resize(group_count, 0);
-            let values = column.argument.evaluate(frame)?;
+            let values = column.argument.evaluate(frame)?.filter(|values| column.can_add(values));
             column.is_too_wide = values.is_none();
             match values {
                 Some(values) if values.null_count() == 0 => whole.push((&mut column.sums[..], values)),
@@ -109,11 +124,14 @@ impl FusedSums {
     /// The state columns of a function: a count, a sum, or both. They are NULL for a sum without values.
     pub fn states(&self, state: FusedState, function: &AggregateFunctionExpr) -> Result<Vec<ArrayRef>> {
         let mut counts = self.row_counts.clone();
-        let FusedState::Sum { column, scale } = state else { return Ok(vec![Arc::new(Int64Array::from(counts))]) };
+        let FusedState::Sum { column, scale, factor, addend } = state else {
+            return Ok(vec![Arc::new(Int64Array::from(counts))]);
+        };
         let column = &self.columns[column];
         counts.iter_mut().zip(&column.missing).for_each(|(count, missing)| *count -= missing);
         let nulls = Some(NullBuffer::new(bits_of(&counts, |count| count > 0))).filter(|nulls| nulls.null_count() > 0);
-        let sums = Decimal128Array::new(column.sums.clone().into(), nulls.clone());
+        let sum = |(sum, count): (&i128, &i64)| sum * i128::from(factor) + i128::from(*count) * i128::from(addend);
+        let sums = Decimal128Array::new(column.sums.iter().zip(&counts).map(sum).collect(), nulls.clone());
         let sums = sums.with_data_type(DataType::Decimal128(DECIMAL128_MAX_PRECISION, scale));
         let (states, fields): ([ArrayRef; 2], _) =
             ([Arc::new(Int64Array::new(counts.into(), nulls)), Arc::new(sums)], function.state_fields()?);
@@ -121,20 +139,32 @@ impl FusedSums {
         wanted.zip(&fields).map(|(state, field)| state_column(state, field.data_type())).collect()
     }
 
-    fn column_of(&mut self, argument: &IntegerExpr) -> usize {
-        self.columns.iter().position(|column| column.argument == *argument).unwrap_or_else(|| {
-            self.columns.push(SumColumn {
-                argument: argument.clone(),
-                sums: Vec::new(),
-                missing: Vec::new(),
-                is_too_wide: false,
-            });
-            self.columns.len() - 1
-        })
+    fn column_of(&mut self, argument: &IntegerExpr, magnitude_max: Option<i64>) -> usize {
+        let is_shared = |column: &SumColumn| {
+            column.argument == *argument && column.magnitude_max.is_some() == magnitude_max.is_some()
+        };
+        if let Some(at) = self.columns.iter().position(is_shared) {
+            self.columns[at].magnitude_max = self.columns[at].magnitude_max.min(magnitude_max);
+            return at;
+        }
+
+        let argument = argument.clone();
+        self.columns.push(SumColumn {
+            argument,
+            magnitude_max,
+            sums: Vec::new(),
+            missing: Vec::new(),
+            is_too_wide: false,
+        });
+        self.columns.len() - 1
     }
 }
 
 impl SumColumn {
+    fn can_add(&self, values: &Int64Array) -> bool {
+        self.magnitude_max.is_none_or(|max| magnitude(values.values()).is_some_and(|bound| bound <= max))
+    }
+
     fn add_some(&mut self, values: &Int64Array, groups: Option<&[usize]>) {
         self.missing.resize(self.sums.len(), 0);
         for (row, value) in values.iter().enumerate() {

@@ -1,5 +1,5 @@
-//! Arithmetic of decimals in 64 bits. Each vector carries a bound of its values, which proves beforehand that no row
-//! overflows. A vector without that proof is left to the operators of 128 and 256 bits.
+//! Arithmetic of integers and decimals in 64 bits. Each vector carries a bound of its values, which proves beforehand
+//! that no row overflows. A vector without that proof is left to the operators that check each row, or have more bits.
 
 use arrow::array::{Array, ArrayRef, AsArray, Int32Array, Int64Array};
 use arrow::buffer::{NullBuffer, ScalarBuffer};
@@ -8,13 +8,14 @@ use datafusion::common::{Result, ScalarValue};
 use datafusion::logical_expr::Operator;
 use datafusion::physical_expr::ScalarFunctionExpr;
 use datafusion::physical_expr::expressions::{CastExpr, Literal};
+use meridian_hyperfunctions::arithmetic::integer_operator_of;
 use meridian_hyperfunctions::decimals::operator_of;
 use meridian_proto::rows::{map_pairs, vectorised};
 
 use super::frame::VectorFrame;
 use crate::join::{JoinExprRef, position_of};
 
-/// An expression of integers and unscaled decimals that fails on no value.
+/// An expression of integers and unscaled decimals. It declines each vector on which it could fail.
 #[derive(Clone, PartialEq)]
 pub(super) enum IntegerExpr {
     Column(usize),
@@ -26,6 +27,11 @@ pub(super) enum IntegerExpr {
     },
     Sum(Box<[Self; 2]>),
     Product(Box<[Self; 2]>),
+    /// The result of an operator of integers, which fails beyond the greatest value of its type.
+    Checked {
+        input: Box<Self>,
+        max: i64,
+    },
 }
 
 enum Operand {
@@ -41,7 +47,18 @@ impl IntegerExpr {
         }
     }
 
-    /// `None` if a value may need more than 64 bits.
+    /// The expression as `input * factor + addend`, and the greatest magnitude of the input at which it cannot fail.
+    pub fn split_linear(&self) -> Option<(&Self, i64, i64, i64)> {
+        let (linear, max) = match self {
+            Self::Checked { input, max } => (&**input, *max),
+            other => (other, i64::MAX),
+        };
+        let Self::Linear { input, factor, addend } = linear else { return None };
+        let input_max = max.checked_sub(addend.checked_abs()?)?.checked_div(factor.checked_abs()?)?;
+        Some((&**input, *factor, *addend, input_max))
+    }
+
+    /// `None` if a value may need more than 64 bits, or more than its type has.
     pub fn evaluate(&self, frame: &mut VectorFrame) -> Result<Option<Int64Array>> {
         match self {
             Self::Column(at) => Ok(as_integers(&frame.compact(*at)?)),
@@ -63,6 +80,7 @@ impl IntegerExpr {
                 };
                 Some((values, bound))
             }),
+            Self::Checked { input, max } => input.bounded(frame)?.filter(|(_, bound)| bound <= max),
             Self::Sum(sides) => sides[0].bounded(frame)?.zip(sides[1].bounded(frame)?).and_then(|(left, right)| {
                 left.1.checked_add(right.1).map(|bound| (combine(&left.0, &right.0, |a, b| a + b), bound))
             }),
@@ -96,9 +114,8 @@ impl Operand {
             return Some((input.linear(rescaling(&from, to).filter(|_| is_wider)?, 0)?, to.clone()));
         }
         let call = expr.downcast_ref::<ScalarFunctionExpr>()?;
-        let (operator, [left, right], to) = (operator_of(call.fun())?, call.args(), call.return_type()) else {
-            return None;
-        };
+        let operator = operator_of(call.fun()).or_else(|| integer_operator_of(call.fun()))?;
+        let ([left, right], to) = (call.args(), call.return_type()) else { return None };
         let ((left, left_type), (right, right_type)) = (Self::compile(left, schema)?, Self::compile(right, schema)?);
         let result = if operator == Operator::Multiply {
             left.times(right)
@@ -106,7 +123,19 @@ impl Operand {
             let sign = if operator == Operator::Minus { -1 } else { 1 };
             left.linear(rescaling(&left_type, to)?, 0)?.plus(right.linear(sign * rescaling(&right_type, to)?, 0)?)
         };
-        Some((result?, to.clone()))
+        Some((result?.checked(to)?, to.clone()))
+    }
+
+    /// An operator's result within the range of its type. That of a decimal holds all results.
+    fn checked(self, data_type: &DataType) -> Option<Self> {
+        let max = match data_type {
+            DataType::Int16 => i16::MAX.into(),
+            DataType::Int32 => i32::MAX.into(),
+            DataType::Int64 => i64::MAX,
+            _ => return Some(self),
+        };
+        let Self::Varying(input) = self else { return None };
+        Some(Self::Varying(IntegerExpr::Checked { input: Box::new(input), max }))
     }
 
     fn times(self, other: Self) -> Option<Self> {

@@ -87,7 +87,9 @@ impl<'a> SummaryBatch<'a> {
             }
             (ToolkitSummary::Points(series), Columns::Points { times, values }) => {
                 series.points.reserve(rows.len());
-                series.points.extend(self.counted_rows(rows).map(|row| TimePoint { time: times[row], value: values[row] }));
+                series
+                    .points
+                    .extend(self.counted_rows(rows).map(|row| TimePoint { time: times[row], value: values[row] }));
             }
             (ToolkitSummary::Candle(candle), Columns::Trades { .. }) => {
                 let trades = self.counted_rows(rows).filter_map(|row| self.trade(row));

@@ -193,7 +193,8 @@ mod tests {
     fn two_passes_give_the_counter_of_single_points() {
         let mut random = ChaCha8Rng::seed_from_u64(1);
         for count in TWO_PASS_VALUES_MIN as i64..150 {
-            let point = |at: i64| TimePoint { time: at * 60_000_000, value: (at + i64::from(random.next_u32() % 4)) as f64 };
+            let point =
+                |at: i64| TimePoint { time: at * 60_000_000, value: (at + i64::from(random.next_u32() % 4)) as f64 };
             let points: Vec<TimePoint> = (0..count).map(point).collect();
 
             let is_gauge = count % 2 == 0;

@@ -102,7 +102,9 @@ impl SummaryKind {
         };
 
         // Statistics of only NULLs are a summary, too.
-        let Some(mut summary) = empty.filter(|empty| first.is_some() || empty.has_only_nulls()) else { return Ok(None) };
+        let Some(mut summary) = empty.filter(|empty| first.is_some() || empty.has_only_nulls()) else {
+            return Ok(None);
+        };
         batch.add_to(&mut summary, rest)?;
         Ok(Some(summary))
     }
@@ -188,7 +190,9 @@ impl SummaryKind {
         let points = all.points.iter().copied();
         Ok(match self {
             Self::Counter | Self::Gauge => {
-                let Some(mut counter) = CounterAgg::of_points(&all.points, self == Self::Gauge) else { return Ok(None) };
+                let Some(mut counter) = CounterAgg::of_points(&all.points, self == Self::Gauge) else {
+                    return Ok(None);
+                };
                 counter.bounds = all.bounds;
                 counter.check_bounds()?;
                 Some(ToolkitSummary::Counter(counter))

@@ -62,7 +62,7 @@ impl PercentileSketch {
             && (1e-12..1.0).contains(&self.first_error)
             && self.merges <= 64
             && self.buckets.iter().all(|bucket| bucket.number >= -INFINITY && bucket.count > 0)
- && self.buckets.is_sorted_by(|one, next| one.number < next.number)
+            && self.buckets.is_sorted_by(|one, next| one.number < next.number)
     }
 
     pub(super) fn has_parameters_of(&self, other: &Self) -> bool {

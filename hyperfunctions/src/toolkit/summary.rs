@@ -86,7 +86,7 @@ impl ToolkitSummary {
             Self::Distinct(distinct) => distinct.is_valid(),
             Self::Digest(digest) => digest.is_valid(),
             Self::Timeline(timeline) => !timeline.periods.is_empty(),
-Self::StateRows(rows) => !rows.is_empty(),
+            Self::StateRows(rows) => !rows.is_empty(),
             Self::Heartbeats(heartbeats) => heartbeats.live.windows(2).all(|pair| pair[0].end < pair[1].start),
             _ => true,
         };

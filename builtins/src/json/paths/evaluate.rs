@@ -258,12 +258,10 @@ impl<'a> Scope<'_, 'a> {
                     _ => Ok(None),
                 })
             }
-            PathPredicate::LikeRegex(text, regex) => {
-                self.for_any(text, Ok([JsonItem::Null]), &|text, _| match text {
-                    JsonItem::Text(text) => regex.is_match(text).map(Some).map_err(JsonPathError::Other),
-                    _ => Ok(None),
-                })
-            }
+            PathPredicate::LikeRegex(text, regex) => self.for_any(text, Ok([JsonItem::Null]), &|text, _| match text {
+                JsonItem::Text(text) => regex.is_match(text).map(Some).map_err(JsonPathError::Other),
+                _ => Ok(None),
+            }),
         }
     }
 

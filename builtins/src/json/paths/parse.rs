@@ -101,10 +101,20 @@ pub(super) fn parse(text: &str) -> Result<ParsedJsonPath> {
             format!("invalid input syntax for type jsonpath: \"{text}\""),
         ));
     }
-    let mut parser = Parser { rest: text.trim_start(), depth: 0, is_in_filter: false, is_in_subscript: false, reach: PathReach::Members(Vec::new()) };
+    let mut parser = Parser {
+        rest: text.trim_start(),
+        depth: 0,
+        is_in_filter: false,
+        is_in_subscript: false,
+        reach: PathReach::Members(Vec::new()),
+    };
     let is_strict = !parser.eat_word("lax") && parser.eat_word("strict");
     let value = parser.disjunction()?;
-    if parser.rest.is_empty() { Ok(ParsedJsonPath { is_strict, value, reach: parser.reach }) } else { Err(parser.error()) }
+    if parser.rest.is_empty() {
+        Ok(ParsedJsonPath { is_strict, value, reach: parser.reach })
+    } else {
+        Err(parser.error())
+    }
 }
 
 struct Parser<'a> {

@@ -75,6 +75,12 @@ impl BucketSearch {
         groups.take(cut, &types).map_err(flaw)
     }
 
+    /// Whether a sum of finite floats has become infinite. Its state would look like that of an infinite value.
+    #[must_use]
+    pub fn has_overflowed(&self) -> bool {
+        self.groups.borrow().has_overflowed()
+    }
+
     pub(super) fn has_buckets(&self, (least, greatest): (i64, i64)) -> bool {
         let (time_min, time_max) = self.buckets.times;
         let first_start = self.buckets.grid.and_then(|grid| bucket_start(least, grid.width, grid.origin));

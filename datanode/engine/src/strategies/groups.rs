@@ -113,6 +113,8 @@ struct MeasureSlots<T> {
     valid: Vec<bool>,
     /// Time of the row that a first or last value comes from.
     times: Vec<Option<i64>>,
+    /// Whether a sum of finite floats has become infinite.
+    has_overflowed: bool,
 }
 
 impl BucketGroups {
@@ -218,6 +220,11 @@ impl BucketGroups {
         let index = top.count.checked_sub(1)?;
         let mut buckets = self.buckets.as_ref()?.iter();
         if top.newest { buckets.nth_back(index).copied() } else { buckets.nth(index).copied() }
+    }
+
+    /// Whether a sum of finite floats has become infinite.
+    pub fn has_overflowed(&self) -> bool {
+        self.states.iter().any(|state| matches!(state, State::Floats(known) if known.has_overflowed))
     }
 
     /// Returns all groups, or only those that `cut` leaves. The table is empty afterwards.
@@ -333,6 +340,20 @@ impl State {
     }
 }
 
+impl MeasureSlots<f64> {
+    #[inline]
+    fn add_up(&mut self, slot: usize, values: &[f64], nulls: Option<&NullBuffer>) {
+        let Some(sum) = sum(values, nulls) else { return };
+        let earlier = self.values.get(slot).copied().unwrap_or_default();
+        self.merge(slot, sum, |a, b| a + b);
+
+        if !self.values[slot].is_finite() && earlier.is_finite() {
+            let is_special = |row: usize| !values[row].is_finite() && nulls.is_none_or(|nulls| nulls.is_valid(row));
+            self.has_overflowed |= !(0..values.len()).any(is_special);
+        }
+    }
+}
+
 impl<T: Copy + Default> MeasureSlots<T> {
     fn grow(&mut self, count: usize) {
         self.values.resize(count.max(self.values.len()), T::default());
@@ -384,8 +405,8 @@ fn add_to(
         (BucketMeasure::LastTime, _) => extreme_int(state, slot, &lasts[rows.clone()], None, i64::max),
         (BucketMeasure::Sum(_), Some(values @ MeasureValues::Float(_))) => {
             let nulls = nulls_of(values.nulls(), rows);
-            if let (Some(sum), Some(known)) = (sum(&values.floats()[rows.clone()], nulls.as_ref()), state.floats()) {
-                known.merge(slot, sum, |a, b| a + b);
+            if let Some(known) = state.floats() {
+                known.add_up(slot, &values.floats()[rows.clone()], nulls.as_ref());
             }
         }
         (BucketMeasure::Sum(_), Some(values @ MeasureValues::Int(_))) => {

@@ -4,7 +4,9 @@
 use std::ops::Range;
 use std::rc::Rc;
 
+use arrow::array::AsArray;
 use arrow::buffer::BooleanBuffer;
+use arrow::datatypes::Float64Type;
 use meridian_proto::time::bucket_start;
 
 use super::measured::{MeasureInput, MeasureValues};
@@ -52,10 +54,10 @@ impl MeasuredBlocks {
             values.push(found);
             let is_exact = !matches!(measure, BucketMeasure::Sum(_) | BucketMeasure::Min(_) | BucketMeasure::Max(_));
             let of_column = column.as_ref().filter(|_| !is_exact).and_then(|column| column.known.as_ref());
-            known = match (known, of_column) {
-                (Some(known), Some(of_column)) => Some(&known & of_column),
-                (known, of_column) => known.or_else(|| of_column.cloned()),
-            };
+            let finite = column.as_deref().and_then(|column| find_finite_sums(*measure, column));
+            for blocks in of_column.into_iter().chain(&finite) {
+                known = Some(known.map_or_else(|| blocks.clone(), |known| &known & blocks));
+            }
         }
         let measured = are_measured.then(|| MeasureInput::of_times(&firsts, &lasts, values));
         Ok(Some(Self { series_blocks, times: MeasureInput::of_times(&firsts, &lasts, Vec::new()), measured, known }))
@@ -126,6 +128,16 @@ fn values_of(
         _ => None,
     };
     array.map(MeasureValues::of).transpose()
+}
+
+/// The series blocks whose sum of floats is finite; `None` if all are. Only the rows of the others can tell an overflow
+/// from an infinite value.
+fn find_finite_sums(measure: BucketMeasure, column: &SeriesBlockColumn) -> Option<BooleanBuffer> {
+    let (BucketMeasure::Sum(_), Some(sums)) = (measure, &column.sums) else { return None };
+    let sums = sums.as_primitive_opt::<Float64Type>()?.values();
+
+    let are_finite = sums.iter().fold(true, |are_finite, sum| are_finite & sum.is_finite());
+    (!are_finite).then(|| BooleanBuffer::collect_bool(sums.len(), |block| sums[block].is_finite()))
 }
 
 /// The series blocks without a deleted row (R30).

@@ -110,7 +110,9 @@ impl ToJson {
     /// Whether a written value may lack the normal form of a jsonb.
     fn needs_reading(&self, text: &str) -> bool {
         match self.sql_type.innermost() {
-            SqlType::Float4 | SqlType::Float8 => text.contains('e') || text.split(['[', ']', ' ', ',']).any(|number| number == "-0"),
+            SqlType::Float4 | SqlType::Float8 => {
+                text.contains('e') || text.split(['[', ']', ' ', ',']).any(|number| number == "-0")
+            }
             SqlType::Json => true,
             _ => false,
         }

@@ -511,7 +511,9 @@ impl QueryLowering<'_> {
             clauses.order.push(text.expr.clone().sort(true, false));
         }
         let has_own_sort = sink.may_inherit_order || sink.has_several_orders && !clauses.order.is_empty();
-        if delimiter.literal().is_some() && !has_own_sort {
+        // DataFusion's `string_agg` keeps an object for each group if it has an order, unlike our `array_agg`.
+        let is_ordered = !clauses.order.is_empty() && !clauses.is_distinct && clauses.over.is_none();
+        if delimiter.literal().is_some() && !has_own_sort && !is_ordered {
             return self.emit(sink, "string_agg", vec![text, delimiter], &clauses);
         }
         let is_text = text.expr.clone().is_not_null();

@@ -321,13 +321,13 @@ impl QueryLowering<'_> {
             SpecialFunction::RecordOfJson => {
                 let json = values.pop().ok_or_else(|| lost("an argument"))?;
                 let is_jsonb = call.arguments.last().is_some_and(|json| json.value_type == ExprType::Jsonb);
-self.record_of_json(json, is_jsonb, values.first(), result)
+                self.record_of_json(json, is_jsonb, values.first(), result)
             }
             SpecialFunction::RecordsOfJson => {
                 let json = values.split_off(values.len() - 1);
                 let objects = self.kernel("verbatim_elements", json)?;
                 let is_jsonb = call.arguments.last().is_some_and(|json| json.value_type == ExprType::Jsonb);
-self.each(objects, |lowering, object| lowering.record_of_json(object, is_jsonb, values.first(), result))
+                self.each(objects, |lowering, object| lowering.record_of_json(object, is_jsonb, values.first(), result))
             }
             SpecialFunction::Series => self.series(values, result),
             SpecialFunction::GapFill => {

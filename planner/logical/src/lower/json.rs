@@ -85,7 +85,9 @@ impl QueryLowering<'_> {
         if record.fields.is_empty() {
             return Err(SqlError::unsupported("could not determine row type for a record without fields"));
         }
-        self.once(json, |lowering, json| lowering.populate(&json, is_jsonb, base.filter(|base| !base.is_null()), record))
+        self.once(json, |lowering, json| {
+            lowering.populate(&json, is_jsonb, base.filter(|base| !base.is_null()), record)
+        })
     }
 
     fn populate(
@@ -122,10 +124,13 @@ impl QueryLowering<'_> {
         let text = self.kernel("verbatim_get_text", vec![json.clone(), no_path])?;
         match (to.value_type, to.element()) {
             (ExprType::Json | ExprType::Jsonb, _) => self.input(json.when(!is("null"), None), to),
-            (ExprType::Record(_), _) => self.record_of_json(json.when(!is("null"), None), is_jsonb, None, to.value_type),
+            (ExprType::Record(_), _) => {
+                self.record_of_json(json.when(!is("null"), None), is_jsonb, None, to.value_type)
+            }
             (_, Some(element)) => {
                 let elements = self.kernel("verbatim_nested_elements", vec![json])?;
-                let listed = self.each(elements, |lowering, member| lowering.value_of_json(member, is_jsonb, element))?;
+                let listed =
+                    self.each(elements, |lowering, member| lowering.value_of_json(member, is_jsonb, element))?;
                 let read = self.input(text, to)?;
                 let read = self.represent(read, &listed.data_type)?;
                 Ok(listed.when(is("array"), Some(read)))

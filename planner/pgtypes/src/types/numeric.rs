@@ -5,7 +5,9 @@
 //! there, since PostgreSQL would keep all its digits.
 
 use bytes::{BufMut, BytesMut};
-use meridian_proto::numeric::{Numeric, SCALE_MAX, ShortNumeric, WHOLE_DIGITS_MAX, decode, encode, encode_digits, write_text};
+use meridian_proto::numeric::{
+    Numeric, SCALE_MAX, ShortNumeric, WHOLE_DIGITS_MAX, decode, encode, encode_digits, write_text,
+};
 use meridian_proto::sqlstate::{INVALID_BINARY_REPRESENTATION, NUMERIC_VALUE_OUT_OF_RANGE};
 use meridian_proto::types::{NUMERIC_DIGITS_MAX, NUMERIC_UNLIMITED};
 
