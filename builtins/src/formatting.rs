@@ -8,6 +8,7 @@ mod time_template;
 
 mod time_writing;
 mod time_reading;
+pub(crate) mod standard_times;
 
 mod number_template;
 
@@ -126,18 +127,15 @@ fn timestamps(columns: &[ArrayRef]) -> Result<ArrayRef> {
 
 fn timestamps_with_zone(columns: &[ArrayRef]) -> Result<ArrayRef> {
     let times = columns[0].as_primitive::<TimestampMicrosecondType>();
-    written(columns, |row| BrokenDownTime::in_zone(times.value(row), zone_of(columns, row)?))
+    written(columns, |row| BrokenDownTime::in_zone(times.value(row), zone_of(columns.get(2), row)?))
 }
 
-/// The zone in the third column; UTC if there is no such column.
-fn zone_of(columns: &[ArrayRef], row: usize) -> Result<ZoneRules> {
-    let Some(zones) = columns.get(2).map(strings_of) else { return Ok(ZoneRules::UTC) };
-    match ZoneRules::parse(zones.value(row)) {
-        Some(zone) => Ok(zone),
-        None => {
-            Err(function_error(INVALID_PARAMETER_VALUE, format!("time zone \"{}\" not recognized", zones.value(row))))
-        }
-    }
+/// The zone in a row of a column; UTC if there is no such column.
+pub(crate) fn zone_of(zones: Option<&ArrayRef>, row: usize) -> Result<ZoneRules> {
+    let Some(zones) = zones.map(strings_of) else { return Ok(ZoneRules::UTC) };
+    let name = zones.value(row);
+    let unknown = || function_error(INVALID_PARAMETER_VALUE, format!("time zone \"{name}\" not recognized"));
+    ZoneRules::parse(name).ok_or_else(unknown)
 }
 
 fn intervals(columns: &[ArrayRef]) -> Result<ArrayRef> {
@@ -196,7 +194,7 @@ fn to_timestamps(columns: &[ArrayRef]) -> Result<ArrayRef> {
             return Ok(None);
         }
         let template = parsed.get(templates.value(row), |text| Ok(parse(text)))?;
-        time_reading::read(texts.value(row), template)?.timestamp(zone_of(columns, row)?).map(Some)
+        time_reading::read(texts.value(row), template)?.timestamp(zone_of(columns.get(2), row)?).map(Some)
     };
     let times = (0..texts.len()).map(one).collect::<Result<TimestampMicrosecondArray>>()?;
     Ok(Arc::new(times.with_timezone("UTC")))

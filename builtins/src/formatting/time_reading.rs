@@ -82,10 +82,10 @@ fn calendar_of(part: TemplatePart) -> Option<Calendar> {
 /// A date and time in a zone's local time.
 #[derive(Debug, PartialEq, Eq)]
 pub(super) struct ParsedDateTime {
-    days: i64,
-    us: i64,
+    pub days: i64,
+    pub us: i64,
     /// Seconds east of Greenwich, if the text has a time zone.
-    offset_seconds: Option<i64>,
+    pub offset_seconds: Option<i64>,
 }
 
 impl ParsedDateTime {
@@ -113,6 +113,30 @@ fn invalid(message: impl Into<String>) -> DataFusionError {
 pub(super) fn read(text: &str, template: &[TemplateNode]) -> Result<ParsedDateTime> {
     let mut reader = Reader { text, place: 0, skipped: 0, is_exact: false, parts: Parts::default() };
     reader.read(template)?;
+    reader.parts.moment(text)
+}
+
+/// Like [`read`], but the text must have every character and field of the template, and nothing more.
+pub(super) fn read_exactly(text: &str, template: &[TemplateNode]) -> Result<ParsedDateTime> {
+    let mut reader = Reader { text, place: 0, skipped: 0, is_exact: true, parts: Parts::default() };
+    for (index, node) in template.iter().enumerate() {
+        let Some(next) = reader.next() else { return Err(invalid("input string is too short for datetime format")) };
+        match node {
+            TemplateNode::Field(field) if field.part == TemplatePart::Exact => {}
+            TemplateNode::Field(field) => reader.field(field, ends_digits(field, template.get(index + 1)))?,
+            TemplateNode::Separator(wanted) | TemplateNode::Letter(wanted) => {
+                if *wanted != next {
+                    return Err(invalid(format!("unmatched format character \"{wanted}\"")));
+                }
+                reader.step();
+            }
+        }
+    }
+
+    reader.skip_blanks();
+    if !reader.rest().is_empty() {
+        return Err(invalid("trailing characters remain in input string after datetime format"));
+    }
     reader.parts.moment(text)
 }
 

@@ -167,6 +167,11 @@ const KEYWORDS: &[(&str, TemplatePart)] = &[
 ];
 
 pub(super) fn parse(template: &str) -> Vec<TemplateNode> {
+    parse_noting_unquoted(template, &mut Vec::new())
+}
+
+/// `unquoted` gets the characters that stand outside of keywords and quotes.
+pub(super) fn parse_noting_unquoted(template: &str, unquoted: &mut Vec<char>) -> Vec<TemplateNode> {
     let mut nodes = Vec::new();
     let mut rest = template;
     while !rest.is_empty() {
@@ -182,6 +187,7 @@ pub(super) fn parse(template: &str) -> Vec<TemplateNode> {
             rest = rest.strip_prefix('\\').filter(|behind| behind.starts_with('"')).unwrap_or(rest);
             let Some(letter) = rest.chars().next() else { break };
             rest = &rest[letter.len_utf8()..];
+            unquoted.push(letter);
             nodes.push(if is_separator(letter) {
                 TemplateNode::Separator(letter)
             } else {

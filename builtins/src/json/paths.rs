@@ -19,22 +19,44 @@ use self::parse::ParsedJsonPath;
 use super::value::{JsonTree, parse};
 use crate::failures::function_error;
 use crate::form::{FormType, FunctionForm, all_valid, functions as of_forms, strings_of};
+use crate::formatting::zone_of;
 use crate::string_budget::check_bytes;
+
+const ZONE_COLUMN: usize = 4;
 
 pub(super) fn functions() -> Vec<Arc<ScalarUDF>> {
     use FormType::{Bool, Jsonb, Jsonbs, Text};
     const TAKES: &[FormType] = &[Jsonb, Text, Jsonb, Bool];
-    static EXISTS: &[FunctionForm] = &[FunctionForm::new(TAKES, Bool, exist)];
-    static MATCH: &[FunctionForm] = &[FunctionForm::new(TAKES, Bool, matches)];
-    static ALL: &[FunctionForm] = &[FunctionForm::new(TAKES, Jsonbs, lists)];
-    static ARRAY: &[FunctionForm] = &[FunctionForm::new(TAKES, Jsonb, arrays)];
-    static FIRST: &[FunctionForm] = &[FunctionForm::new(TAKES, Jsonb, firsts)];
+    static EXISTS: &[FunctionForm] = &[FunctionForm::new(TAKES, Bool, exist::<false>)];
+    static MATCH: &[FunctionForm] = &[FunctionForm::new(TAKES, Bool, matches::<false>)];
+    static ALL: &[FunctionForm] = &[FunctionForm::new(TAKES, Jsonbs, lists::<false>)];
+    static ARRAY: &[FunctionForm] = &[FunctionForm::new(TAKES, Jsonb, arrays::<false>)];
+    static FIRST: &[FunctionForm] = &[FunctionForm::new(TAKES, Jsonb, firsts::<false>)];
+
+    // The planner adds the session's time zone as the last argument, unless that is UTC.
+    const ZONED: &[FormType] = &[Jsonb, Text, Jsonb, Bool, Text];
+    static EXISTS_TZ: &[FunctionForm] =
+        &[FunctionForm::new(TAKES, Bool, exist::<true>), FunctionForm::new(ZONED, Bool, exist::<true>)];
+    static MATCH_TZ: &[FunctionForm] =
+        &[FunctionForm::new(TAKES, Bool, matches::<true>), FunctionForm::new(ZONED, Bool, matches::<true>)];
+    static ALL_TZ: &[FunctionForm] =
+        &[FunctionForm::new(TAKES, Jsonbs, lists::<true>), FunctionForm::new(ZONED, Jsonbs, lists::<true>)];
+    static ARRAY_TZ: &[FunctionForm] =
+        &[FunctionForm::new(TAKES, Jsonb, arrays::<true>), FunctionForm::new(ZONED, Jsonb, arrays::<true>)];
+    static FIRST_TZ: &[FunctionForm] =
+        &[FunctionForm::new(TAKES, Jsonb, firsts::<true>), FunctionForm::new(ZONED, Jsonb, firsts::<true>)];
+
     of_forms(&[
         ("jsonb_path_exists", EXISTS),
         ("jsonb_path_match", MATCH),
         ("jsonb_path_query", ALL),
         ("jsonb_path_query_array", ARRAY),
         ("jsonb_path_query_first", FIRST),
+        ("jsonb_path_exists_tz", EXISTS_TZ),
+        ("jsonb_path_match_tz", MATCH_TZ),
+        ("jsonb_path_query_tz", ALL_TZ),
+        ("jsonb_path_query_array_tz", ARRAY_TZ),
+        ("jsonb_path_query_first_tz", FIRST_TZ),
     ])
 }
 
@@ -46,9 +68,11 @@ struct PathMatches<'a> {
     is_silent: bool,
 }
 
+/// With `uses_zone`, times with and without a zone can be compared.
 /// With `needs_one`, a lax path ends at its first item, so that later ones cannot fail.
 fn each<T>(
     columns: &[ArrayRef],
+    uses_zone: bool,
     needs_one: bool,
     mut result: impl FnMut(PathMatches) -> Result<Option<T>>,
 ) -> Result<Vec<Option<T>>> {
@@ -67,7 +91,8 @@ fn each<T>(
             return Err(function_error(INVALID_PARAMETER_VALUE, "\"vars\" argument is not an object"));
         };
         let (mut items, is_silent) = (Vec::new(), columns[3].as_boolean().value(row));
-        let has_failed = match evaluate(path, &value, &variables, needs_one, &mut items) {
+        let zone = if uses_zone { Some(zone_of(columns.get(ZONE_COLUMN), row)?) } else { None };
+        let has_failed = match evaluate(path, &value, &variables, zone, needs_one, &mut items) {
             Ok(()) | Err(JsonPathError::Enough) => false,
             Err(JsonPathError::Data(_)) if is_silent => true,
             Err(JsonPathError::Data(error) | JsonPathError::Other(error)) => return Err(error),
@@ -77,13 +102,13 @@ fn each<T>(
     (0..values.len()).map(one).collect()
 }
 
-fn exist(columns: &[ArrayRef]) -> Result<ArrayRef> {
-    let found = each(columns, true, |found| Ok((!found.has_failed).then_some(!found.items.is_empty())))?;
+fn exist<const USES_ZONE: bool>(columns: &[ArrayRef]) -> Result<ArrayRef> {
+    let found = each(columns, USES_ZONE, true, |found| Ok((!found.has_failed).then_some(!found.items.is_empty())))?;
     Ok(Arc::new(BooleanArray::from(found)))
 }
 
-fn matches(columns: &[ArrayRef]) -> Result<ArrayRef> {
-    let found = each(columns, false, |found| match found.items.as_slice() {
+fn matches<const USES_ZONE: bool>(columns: &[ArrayRef]) -> Result<ArrayRef> {
+    let found = each(columns, USES_ZONE, false, |found| match found.items.as_slice() {
         [JsonItem::Bool(value)] => Ok(Some(*value)),
         [JsonItem::Null] => Ok(None),
         _ if found.is_silent => Ok(None),
@@ -92,9 +117,9 @@ fn matches(columns: &[ArrayRef]) -> Result<ArrayRef> {
     Ok(Arc::new(BooleanArray::from(found)))
 }
 
-fn matched_strings(columns: &[ArrayRef]) -> Result<Vec<Option<Vec<String>>>> {
+fn matched_strings(columns: &[ArrayRef], uses_zone: bool) -> Result<Vec<Option<Vec<String>>>> {
     let mut bytes = 0;
-    each(columns, false, |found| {
+    each(columns, uses_zone, false, |found| {
         let written = |item: &JsonItem| {
             let text = item.written();
             bytes += text.len();
@@ -104,17 +129,21 @@ fn matched_strings(columns: &[ArrayRef]) -> Result<Vec<Option<Vec<String>>>> {
     })
 }
 
-fn lists(columns: &[ArrayRef]) -> Result<ArrayRef> {
+fn lists<const USES_ZONE: bool>(columns: &[ArrayRef]) -> Result<ArrayRef> {
     let mut lists = ListBuilder::new(StringBuilder::new());
-    lists.extend(matched_strings(columns)?.into_iter().map(|texts| texts.map(|texts| texts.into_iter().map(Some))));
+    lists.extend(
+        matched_strings(columns, USES_ZONE)?.into_iter().map(|texts| texts.map(|texts| texts.into_iter().map(Some))),
+    );
     Ok(Arc::new(lists.finish()))
 }
 
-fn arrays(columns: &[ArrayRef]) -> Result<ArrayRef> {
+fn arrays<const USES_ZONE: bool>(columns: &[ArrayRef]) -> Result<ArrayRef> {
     let array = |texts: Option<Vec<String>>| texts.map(|texts| format!("[{}]", texts.join(", ")));
-    Ok(Arc::new(matched_strings(columns)?.into_iter().map(array).collect::<StringArray>()))
+    Ok(Arc::new(matched_strings(columns, USES_ZONE)?.into_iter().map(array).collect::<StringArray>()))
 }
 
-fn firsts(columns: &[ArrayRef]) -> Result<ArrayRef> {
-    Ok(Arc::new(StringArray::from(each(columns, false, |found| Ok(found.items.first().map(JsonItem::written)))?)))
+fn firsts<const USES_ZONE: bool>(columns: &[ArrayRef]) -> Result<ArrayRef> {
+    Ok(Arc::new(StringArray::from(each(columns, USES_ZONE, false, |found| {
+        Ok(found.items.first().map(JsonItem::written))
+    })?)))
 }

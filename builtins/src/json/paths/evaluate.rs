@@ -1,19 +1,23 @@
 //! Evaluates a SQL/JSON path. A lax path looks into arrays, and skips items without the structure that a step needs.
 
-use std::cell::Cell;
+use std::cell::{Cell, RefCell};
 use std::cmp::Ordering;
+use std::collections::HashMap;
 use std::ops::RangeInclusive;
 
 use datafusion::common::DataFusionError;
 use meridian_types::numeric::{Numeric, ceiling, floor, truncate};
 use meridian_types::sqlstate::{STATEMENT_TOO_COMPLEX, UNDEFINED_OBJECT};
+use meridian_types::zone::ZoneRules;
 
 use super::item::{JsonItem, number};
 use super::parse::{LAST_LEVEL, ParsedJsonPath, PathAccessor, PathArithmetic, PathExpr, PathMethod, PathPredicate};
 use crate::failures::function_error;
+use crate::formatting::standard_times::{StandardTemplate, StandardTime};
 use crate::json::value::{JsonTree, QuotedString, find_key};
 use crate::number::numerics::numeric_error;
 
+const INVALID_TIME_ARGUMENT: &str = "22031";
 const INVALID_SUBSCRIPT: &str = "22033";
 const NON_NUMERIC_ITEM: &str = "22036";
 pub(super) const SINGLETON_REQUIRED: &str = "22038";
@@ -46,17 +50,30 @@ struct Scope<'s, 'a> {
     /// Whether a step skips an item of the wrong structure. That also holds after `.**` in a strict path.
     is_lenient: bool,
     items: &'s Cell<usize>,
+    object_ids: &'s RefCell<ObjectIds>,
+    /// The zone of times without one; `None` if they cannot be compared with times that have one.
+    zone: Option<ZoneRules>,
+}
+
+/// The numbers by which `.keyvalue()` tells objects apart. The root has 0.
+#[derive(Default)]
+struct ObjectIds {
+    by_address: HashMap<usize, usize>,
+    last: usize,
 }
 
 pub(super) fn evaluate<'a>(
     path: &ParsedJsonPath,
     root: &'a JsonTree<'a>,
     variables: &'a [(QuotedString<'a>, JsonTree<'a>)],
+    zone: Option<ZoneRules>,
     needs_one: bool,
     found: &mut Vec<JsonItem<'a>>,
 ) -> Outcome {
     let (is_lax, items) = (!path.is_strict, &Cell::new(0));
-    let scope = Scope { root, variables, current: &JsonItem::Null, length: 0, is_lax, is_lenient: is_lax, items };
+    let object_ids = &RefCell::default();
+    let current = &JsonItem::Null;
+    let scope = Scope { root, variables, current, length: 0, is_lax, is_lenient: is_lax, items, object_ids, zone };
     scope.value(&path.value, &mut |item| {
         found.push(item);
         if needs_one && is_lax { Err(JsonPathError::Enough) } else { Ok(()) }
@@ -169,10 +186,16 @@ impl<'a> Scope<'_, 'a> {
                 Err(_) if self.is_lenient => Ok(()),
                 Err(_) => wrong(MEMBER_NOT_FOUND, format!("JSON object does not contain key {}", key.0)),
             },
+            (PathAccessor::Member(key), JsonItem::Pair(members)) => {
+                match members.iter().find(|(name, _)| *name == key.text()) {
+                    Some((_, value)) => out(value.clone()),
+                    None => self.lacks(MEMBER_NOT_FOUND, &format!("JSON object does not contain key {}", key.0)),
+                }
+            }
             (PathAccessor::Member(_), _) => {
                 self.lacks(MEMBER_NOT_FOUND, "jsonpath member accessor can only be applied to an object")
             }
-            (PathAccessor::Members, JsonItem::Nested(JsonTree::Object(_))) => {
+            (PathAccessor::Members, JsonItem::Nested(JsonTree::Object(_)) | JsonItem::Pair(_)) => {
                 item.parts().into_iter().try_for_each(out)
             }
             (PathAccessor::Members, _) => {
@@ -182,6 +205,32 @@ impl<'a> Scope<'_, 'a> {
                 if (Scope { current: &item, ..self }).holds(condition)? == Some(true) { out(item) } else { Ok(()) }
             }
             (PathAccessor::Method(method, name), _) => out(JsonItem::Number(of_number(*method, name, item)?)),
+            (PathAccessor::Time(template), _) => out(JsonItem::Time(read_time(&item, template.as_ref())?)),
+            (PathAccessor::Pairs, _) => self.pairs(&item, out),
+        }
+    }
+
+    fn pairs(self, object: &JsonItem<'a>, out: Receiver<'_, 'a>) -> Outcome {
+        let Some(members) = object.members() else {
+            return wrong(OBJECT_NOT_FOUND, "jsonpath item method .keyvalue() can only be applied to an object");
+        };
+
+        let id = JsonItem::Number(Numeric::of_integer(self.id_of(object) as i128));
+        for (key, value) in members {
+            out(JsonItem::Pair(Box::new([("id", id.clone()), ("key", JsonItem::Text(key.into())), ("value", value)])))?;
+        }
+        Ok(())
+    }
+
+    fn id_of(self, object: &JsonItem<'a>) -> usize {
+        let mut ids = self.object_ids.borrow_mut();
+        ids.last += 1;
+        let unused = ids.last;
+
+        match object {
+            JsonItem::Nested(tree) if std::ptr::eq(*tree, self.root) => 0,
+            JsonItem::Nested(tree) => *ids.by_address.entry(std::ptr::from_ref(*tree).addr()).or_insert(unused),
+            _ => unused,
         }
     }
 
@@ -193,7 +242,7 @@ impl<'a> Scope<'_, 'a> {
             if level < *levels.end() {
                 open.extend(item.parts().into_iter().rev().map(|part| (part, level + 1)));
             }
-            let is_leaf = level > 0 && !matches!(item, JsonItem::Nested(_));
+            let is_leaf = level > 0 && !matches!(item, JsonItem::Nested(_) | JsonItem::Pair(_));
             if levels.contains(&level) || (*levels.start() == LAST_LEVEL && is_leaf) {
                 out(item)?;
             }
@@ -246,7 +295,7 @@ impl<'a> Scope<'_, 'a> {
             },
             PathPredicate::Exists(value) => unless_wrong(self.all(value, false).map(|items| !items.is_empty())),
             PathPredicate::Compare([left, right], orders) => {
-                let test = |left: &JsonItem, right: &JsonItem| Ok(compared(left, right, orders));
+                let test = |left: &JsonItem, right: &JsonItem| compared(left, right, orders, self.zone);
                 match right {
                     PathExpr::Constant(item) => self.for_any(left, Ok(std::slice::from_ref(item)), &test),
                     _ => self.for_any(left, self.operands(right), &test),
@@ -290,10 +339,29 @@ impl<'a> Scope<'_, 'a> {
 }
 
 /// A null is unequal to every other value, but neither less nor greater.
-fn compared(left: &JsonItem, right: &JsonItem, orders: &[Ordering]) -> Option<bool> {
+fn compared(left: &JsonItem, right: &JsonItem, orders: &[Ordering], zone: Option<ZoneRules>) -> Outcome<Option<bool>> {
+    if let (JsonItem::Time(left), JsonItem::Time(right)) = (left, right) {
+        let order = left.compare(*right, zone).map_err(JsonPathError::Other)?;
+        return Ok(order.map(|order| orders.contains(&order)));
+    }
+
     let has_null = matches!(left, JsonItem::Null) || matches!(right, JsonItem::Null);
     let order = left.compare(right).map(|order| orders.contains(&order));
-    order.or(has_null.then_some(orders == [Ordering::Less, Ordering::Greater]))
+    Ok(order.or(has_null.then_some(orders == [Ordering::Less, Ordering::Greater])))
+}
+
+fn read_time(item: &JsonItem, template: Option<&StandardTemplate>) -> Outcome<StandardTime> {
+    let JsonItem::Text(text) = item else {
+        return wrong(INVALID_TIME_ARGUMENT, "jsonpath item method .datetime() can only be applied to a string");
+    };
+
+    if let Some(template) = template {
+        return template.read(text).map_err(JsonPathError::Data);
+    }
+    match StandardTime::recognize(text) {
+        Some(time) => Ok(time),
+        None => wrong(INVALID_TIME_ARGUMENT, format!("datetime format is not recognized: \"{text}\"")),
+    }
 }
 
 fn of_number(method: PathMethod, name: &str, item: JsonItem) -> Outcome<Numeric> {

@@ -5,6 +5,7 @@ use std::cmp::Ordering;
 
 use meridian_types::numeric::{BigNatural, Decimal, Numeric, ShortNumeric, encode, key, write_text};
 
+use crate::formatting::standard_times::StandardTime;
 use crate::json::value::{JsonTree, write_string};
 
 /// Highest exponent of a number's text. A numeric has at most 131,072 digits before its point.
@@ -16,8 +17,11 @@ pub(super) enum JsonItem<'a> {
     Bool(bool),
     Number(Numeric),
     Text(Cow<'a, str>),
+    Time(StandardTime),
     /// An array or an object.
     Nested(&'a JsonTree<'a>),
+    /// The object that `.keyvalue()` makes of a member, with the keys in jsonb's order.
+    Pair(Box<[(&'static str, JsonItem<'a>); 3]>),
 }
 
 impl<'a> JsonItem<'a> {
@@ -39,8 +43,19 @@ impl<'a> JsonItem<'a> {
     pub(super) fn parts(&self) -> Vec<Self> {
         match self {
             Self::Nested(JsonTree::Object(members)) => members.iter().map(|(_, value)| Self::of(value)).collect(),
+            Self::Pair(members) => members.iter().map(|(_, value)| value.clone()).collect(),
             other => other.elements().into_iter().flatten().map(Self::of).collect(),
         }
+    }
+
+    /// The keys and values of an object.
+    pub(super) fn members(&self) -> Option<Vec<(String, Self)>> {
+        let keys: Vec<String> = match self {
+            Self::Nested(JsonTree::Object(members)) => members.iter().map(|(key, _)| key.text().into_owned()).collect(),
+            Self::Pair(members) => members.iter().map(|(key, _)| (*key).to_owned()).collect(),
+            _ => return None,
+        };
+        Some(keys.into_iter().zip(self.parts()).collect())
     }
 
     pub(super) fn kind(&self) -> &'static str {
@@ -50,11 +65,12 @@ impl<'a> JsonItem<'a> {
             Self::Number(_) => "number",
             Self::Text(_) => "string",
             Self::Nested(JsonTree::Array(_)) => "array",
-            Self::Nested(_) => "object",
+            Self::Nested(_) | Self::Pair(_) => "object",
+            Self::Time(time) => time.type_name(),
         }
     }
 
-    /// `None` for values of different kinds, and for arrays and objects.
+    /// `None` for values of different kinds, and for arrays, objects and times.
     pub(super) fn compare(&self, other: &Self) -> Option<Ordering> {
         match (self, other) {
             (Self::Null, Self::Null) => Some(Ordering::Equal),
@@ -77,7 +93,12 @@ impl<'a> JsonItem<'a> {
                 text.extend(digits.into_iter().map(char::from));
             }
             Self::Text(value) => write_string(value, &mut text),
+            Self::Time(time) => write_string(&time.to_string(), &mut text),
             Self::Nested(value) => value.write(&mut text),
+            Self::Pair(members) => {
+                let members = members.each_ref().map(|(key, value)| format!("\"{key}\": {}", value.written()));
+                text = format!("{{{}}}", members.join(", "));
+            }
         }
         text
     }

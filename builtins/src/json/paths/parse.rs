@@ -12,6 +12,7 @@ use meridian_types::sqlstate::{
 use super::item::{JsonItem, number};
 use super::reach::PathReach;
 use crate::failures::function_error;
+use crate::formatting::standard_times::StandardTemplate;
 use crate::json::value::QuotedString;
 use crate::text::regexp::{PgRegex, RegexOptions};
 
@@ -49,6 +50,10 @@ pub(super) enum PathAccessor {
     Descendants(RangeInclusive<usize>),
     Filter(Box<PathPredicate>),
     Method(PathMethod, &'static str),
+    /// `.datetime()`. Without a template it reads the forms of ISO 8601.
+    Time(Option<StandardTemplate>),
+    /// `.keyvalue()`.
+    Pairs,
 }
 
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -379,8 +384,13 @@ impl<'a> Parser<'a> {
         }
         match METHODS.iter().find(|(known, _)| known.eq_ignore_ascii_case(&name)) {
             Some((name, method)) => self.expect(")").map(|()| PathAccessor::Method(*method, name)),
-            None if ["datetime", "keyvalue"].contains(&name.to_ascii_lowercase().as_str()) => {
-                Err(function_error(FEATURE_NOT_SUPPORTED, format!("jsonpath item method .{name}() is not supported")))
+            None if name.eq_ignore_ascii_case("keyvalue") => self.expect(")").map(|()| PathAccessor::Pairs),
+            None if name.eq_ignore_ascii_case("datetime") => {
+                if self.eat(")") {
+                    return Ok(PathAccessor::Time(None));
+                }
+                let template = StandardTemplate::try_new(&self.string()?)?;
+                self.expect(")").map(|()| PathAccessor::Time(Some(template)))
             }
             None => Err(self.error()),
         }

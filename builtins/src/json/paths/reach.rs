@@ -64,7 +64,7 @@ mod tests {
     /// The items up to an error, and whether there was none.
     fn find(path: &ParsedJsonPath, document: &JsonTree) -> (Vec<String>, bool) {
         let mut items = Vec::new();
-        let is_complete = evaluate(path, document, &[], false, &mut items).is_ok();
+        let is_complete = evaluate(path, document, &[], None, false, &mut items).is_ok();
         (items.iter().map(|item| item.written()).collect(), is_complete)
     }
 
@@ -80,6 +80,7 @@ mod tests {
             "$.a.**",
             "$.b.type()",
             "$.a.size()",
+            "$.a.keyvalue()",
             "$.a.a ? (@ == $.b.a || exists($.a))",
             "$.b ? (exists($ ? (@.a == 1)))",
             "$.a.b > $.\"\".a",
