@@ -89,6 +89,7 @@ pub fn facts_of(plan: &dyn ExecutionPlan) -> OperatorTraits {
         "StagedExec" => HEAVY,
         "StreamingTableExec" => PLAIN.titled("Catalog Scan").silent(),
         "SubplanScanExec" => HEAVY.titled("Subplan Scan").silent(),
+        "SubtotalsExec" => HEAVY.titled("Subtotals"),
         "InterleaveExec" | "UnionExec" => PLAIN.titled("Append"),
         "UnnestExec" => HEAVY.titled("ProjectSet").silent(),
         "BoundedWindowAggExec" | "WindowAggExec" => BUFFERING.titled("WindowAgg").pushed("window"),

@@ -3,12 +3,11 @@
 
 use std::ops::Range;
 
-use arrow::array::{Array, ArrayRef, AsArray, Int64Array, RecordBatch};
-use arrow::compute::cast;
-use arrow::datatypes::{DataType, Decimal128Type, Float64Type, Int64Type};
+use arrow::array::{Array, Int64Array, RecordBatch};
 use datafusion::common::Result;
-use meridian_fragment::is_series_time;
 use meridian_fragment::join::JoinExprRef;
+
+use crate::order_numbers::order_numbers;
 
 /// The two ends of each row's range, both included.
 #[derive(Clone, Debug)]
@@ -44,13 +43,8 @@ pub(crate) struct IndexedRange {
 }
 
 impl RangeExprs {
-    pub(crate) fn takes(data_type: &DataType) -> bool {
-        is_series_time(data_type)
-            || matches!(data_type, DataType::Float32 | DataType::Float64 | DataType::Decimal128(..))
-    }
-
     pub(crate) fn evaluate(&self, rows: &RecordBatch) -> Result<RowRanges> {
-        let numbers = |end: &JoinExprRef| numbers_of(&end.evaluate(rows)?.into_array(rows.num_rows())?);
+        let numbers = |end: &JoinExprRef| order_numbers(&end.evaluate(rows)?.into_array(rows.num_rows())?);
         let firsts = numbers(&self.first)?;
         let lasts = if self.first.eq(&self.last) { firsts.clone() } else { numbers(&self.last)? };
         Ok(RowRanges { firsts, lasts })
@@ -97,27 +91,4 @@ impl LengthClass {
         let start = self.ranges.partition_point(|range| i128::from(range.first) < earliest);
         start..start + self.ranges[start..].partition_point(|range| range.first <= last)
     }
-}
-
-/// Numbers that never fall where the values rise, and that are equal for equal values.
-fn numbers_of(values: &ArrayRef) -> Result<Int64Array> {
-    Ok(match values.data_type() {
-        DataType::Decimal128(..) => {
-            values.as_primitive::<Decimal128Type>().unary(|value| value.clamp(i64::MIN.into(), i64::MAX.into()) as i64)
-        }
-        DataType::Float32 | DataType::Float64 => {
-            cast(values, &DataType::Float64)?.as_primitive::<Float64Type>().unary(number_of_float)
-        }
-        _ => cast(values, &DataType::Int64)?.as_primitive::<Int64Type>().clone(),
-    })
-}
-
-/// NaN is greater than all numbers, and both zeros are equal.
-fn number_of_float(value: f64) -> i64 {
-    if value.is_nan() {
-        return i64::MAX;
-    }
-
-    let size = value.abs().to_bits() as i64;
-    if value < 0.0 { -size } else { size }
 }

@@ -59,7 +59,7 @@ pub fn stored_strings(plan: &dyn ExecutionPlan) -> StringLength {
 
 /// The kind of strings that an operator stores if its rows have strings.
 fn holds(plan: &dyn ExecutionPlan) -> StringLength {
-    let is_short_sort = plan.is::<SortExec>() && plan.fetch().is_some_and(|rows| rows <= SHORT_ROWS_MAX);
+    let is_short_sort = plan.downcast_ref().and_then(SortExec::fetch).is_some_and(|rows| rows <= SHORT_ROWS_MAX);
     if is_short_sort { StringLength::Short } else { facts_of(plan).strings }
 }
 

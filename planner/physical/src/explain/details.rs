@@ -11,7 +11,7 @@ use datafusion::common::{JoinSide, JoinType, NullEquality, ScalarValue};
 use datafusion::logical_expr::{WindowFrame, WindowFrameBound, WindowFrameUnits};
 use datafusion::physical_expr::PhysicalExpr;
 use datafusion::physical_expr::window::{PlainAggregateWindowExpr, SlidingAggregateWindowExpr, StandardWindowExpr};
-use datafusion::physical_plan::aggregates::{AggregateExec, AggregateMode, GroupClusteringMode};
+use datafusion::physical_plan::aggregates::{AggregateExec, AggregateMode, GroupClusteringMode, PhysicalGroupBy};
 use datafusion::physical_plan::filter::FilterExec;
 use datafusion::physical_plan::joins::utils::{ColumnIndex, JoinFilter, build_join_schema};
 use datafusion::physical_plan::joins::{CrossJoinExec, HashJoinExec, NestedLoopJoinExec, SortMergeJoinExec};
@@ -31,6 +31,7 @@ use super::sql::{ExprPrinter, name_of, shortened, sorted};
 use crate::operators::facts_of;
 use crate::range_join::RangeJoinExec;
 use crate::spilling_join::SpillingJoinExec;
+use crate::subtotals::SubtotalsExec;
 
 type Plan = Arc<dyn ExecutionPlan>;
 type Expr = Arc<dyn PhysicalExpr>;
@@ -51,6 +52,8 @@ pub(super) fn describe(plan: &Plan, sql: &ExprPrinter<'_>) -> ExplainNode {
     } else if let Some(sort) = plan.downcast_ref::<SortExec>() {
         node.add("Sort Key", sql.order(sort.expr().iter()));
         node.add("Top", sort.fetch());
+        let skipped = sort.fetch().zip(plan.fetch()).map(|(sorted, returned)| sorted.saturating_sub(returned));
+        node.add("Offset", skipped.filter(|rows| *rows > 0));
     } else if let Some(merge) = plan.downcast_ref::<SortPreservingMergeExec>() {
         node.add("Sort Key", sql.order(merge.expr().iter()));
         node.add("Top", merge.fetch());
@@ -61,6 +64,11 @@ pub(super) fn describe(plan: &Plan, sql: &ExprPrinter<'_>) -> ExplainNode {
         node.add("Rows", limit.fetch());
     } else if let Some(gaps) = plan.downcast_ref::<GapFillExec>() {
         node.add("Sort Key", sql.order(gaps.order().iter()));
+    } else if let Some(subtotals) = plan.downcast_ref::<SubtotalsExec>() {
+        let mut labels = label_strings(sql.inputs[0]);
+        node.add("Grouping Sets", grouping_sets(&subtotals.sets, &labels));
+        labels.insert(subtotals.sets.expr().len(), "GROUPING()".to_owned());
+        columns = Some(labels);
     } else if let Some(first) = plan.downcast_ref::<FirstRowsExec>() {
         node = first_rows(first, sql);
     } else if let Some((own, named)) =
@@ -151,16 +159,20 @@ fn aggregate(plan: &Plan, sql: &ExprPrinter<'_>) -> Option<(ExplainNode, Vec<Str
     node.title = if takes_states || gives_states { format!("{mode} {kind}") } else { kind.to_owned() };
     node.add("Group Key", keys.clone());
     if aggregate.group_expr().has_grouping_set() {
-        let set = |absent: &Vec<bool>| {
-            let present = keys.iter().zip(absent).filter(|(_, is_absent)| !**is_absent).map(|(key, _)| key.as_str());
-            format!("({})", present.collect::<Vec<_>>().join(", "))
-        };
-        node.add("Grouping Sets", aggregate.group_expr().groups().iter().map(set).collect::<Vec<_>>());
+        node.add("Grouping Sets", grouping_sets(aggregate.group_expr(), &keys));
     }
     node.add("Aggregates", functions);
     let mut columns = keys;
     columns.resize(plan.schema().fields().len().saturating_sub(results.len()), "GROUPING()".to_owned());
     Some((node, [columns, results].concat()))
+}
+
+fn grouping_sets(sets: &PhysicalGroupBy, keys: &[String]) -> Vec<String> {
+    let set = |absent: &Vec<bool>| {
+        let present = keys.iter().zip(absent).filter(|(_, is_absent)| !**is_absent).map(|(key, _)| key.as_str());
+        format!("({})", present.collect::<Vec<_>>().join(", "))
+    };
+    sets.groups().iter().map(set).collect()
 }
 
 /// The parts that all of DataFusion's joins have.

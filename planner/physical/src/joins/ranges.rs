@@ -12,6 +12,7 @@ use datafusion::physical_plan::joins::utils::JoinFilter;
 use meridian_fragment::join::{InMemoryJoin, JoinExprRef, column, columns_read, is_volatile, substituted};
 use meridian_fragment::{RangeEnds, RangeSections, TimeEdge, is_series_time};
 
+use crate::order_numbers::has_order_numbers;
 use crate::range_index::{RangeExprs, RangeIndex};
 use crate::range_join::IndexedJoin;
 use crate::rules::series_joins::conditions::{add_terms, find_edges};
@@ -105,7 +106,7 @@ impl SideComparison {
             _ => return Ok(None),
         };
         let data_type = binary.left().data_type(filter.schema())?;
-        if !RangeExprs::takes(&data_type) || data_type != binary.right().data_type(filter.schema())? {
+        if !has_order_numbers(&data_type) || data_type != binary.right().data_type(filter.schema())? {
             return Ok(None);
         }
 

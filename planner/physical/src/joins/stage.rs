@@ -43,6 +43,7 @@ use super::restrict::{partners_max, to_keys};
 use super::{has_joins, over};
 use crate::estimate::CardinalityEstimator;
 use crate::heavy::stoppable;
+use crate::long_top::with_long_tops;
 use crate::range_join::RangeJoinExec;
 use crate::remote_scan::RemoteScanExec;
 use crate::rules::cte_inputs::for_buffer;
@@ -55,6 +56,7 @@ use crate::shuffle::{
 use crate::side::{BROADCAST_BYTES_MAX, BROADCAST_ROWS_MAX, JoinLeftInputExec, SideLimits};
 use crate::sort_merge::{arranged_like, sort_merge};
 use crate::spilling_join::SpillingJoinExec;
+use crate::subtotals::with_subtotals;
 use crate::timing::timed;
 
 /// Rows of a side that are broadcast whatever the other side has.
@@ -97,7 +99,7 @@ impl JoinStageOptions {
             Some(threshold) => shuffled(plan, threshold, self.pushes_joins, &self.cancel)?,
             None => plan,
         };
-        stoppable(plan, &self.cancel)
+        stoppable(with_long_tops(with_subtotals(plan)?)?, &self.cancel)
     }
 
     /// Like [`Self::finish`], for a plan whose rows the data nodes insert if they can.

@@ -142,7 +142,7 @@ pub(super) fn in_order(scan: &RemoteScanExec, fragment: Plan, order: &LexOrderin
 }
 
 /// The operator over another input.
-pub(super) fn over(plan: &Plan, input: Plan) -> Result<Plan> {
+pub(crate) fn over(plan: &Plan, input: Plan) -> Result<Plan> {
     if plan.children().first().is_some_and(|child| Arc::ptr_eq(child, &input)) {
         return Ok(Arc::clone(plan));
     }
