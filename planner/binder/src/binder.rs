@@ -56,11 +56,12 @@ mod insert_values;
 mod merge;
 mod statements;
 
-use std::collections::HashMap;
+use std::collections::{BTreeSet, HashMap};
 use std::sync::Arc;
 
 use datafusion::common::ScalarValue;
 use meridian_pgtypes::FormatSettings;
+use meridian_planner_base::error::SourceLocation;
 use meridian_proto::SqlType;
 use sqlparser::ast;
 
@@ -84,6 +85,8 @@ use crate::variables::{StatementVariables, VariableParameter};
 pub enum QueryParameter {
     /// Its first use that needs a type decides it.
     Open,
+    /// Likewise, although the client sends a string. Only a citext makes it a text, as PostgreSQL always does.
+    OpenString,
     Typed(ExprType),
     /// A text counts as a quoted literal, since all types that are held as text arrive as one.
     Value(ScalarValue),
@@ -94,7 +97,15 @@ impl QueryParameter {
     #[must_use]
     pub fn declared(sql_type: &SqlType) -> Self {
         let (declared, _) = ExprType::of_sql(sql_type);
-        if declared.is_string() || declared.composite().is_some() { Self::Open } else { Self::Typed(declared) }
+        match declared {
+            _ if declared.is_string() => Self::OpenString,
+            _ if declared.composite().is_some() => Self::Open,
+            _ => Self::Typed(declared),
+        }
+    }
+
+    fn is_open(&self) -> bool {
+        matches!(self, Self::Open | Self::OpenString)
     }
 }
 
@@ -107,6 +118,10 @@ pub struct QueryParameters {
     pub lifted_count: usize,
     /// `None` unless the parameters are the variables of a routine.
     pub variables: Option<StatementVariables>,
+    /// The places of the parameters that were sent as strings, with their indexes.
+    pub string_places: Vec<(SourceLocation, usize)>,
+    /// The indexes of those that have met a citext. If there are new ones, the statement must be bound again.
+    pub texts: BTreeSet<usize>,
 }
 
 /// The use of a query's columns.

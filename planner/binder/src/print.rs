@@ -4,6 +4,7 @@
 //! Some trees have no spelling. A caller binds the text again, and compares the two trees in [`PrintStyle::Typed`].
 
 mod constants;
+mod citext;
 mod expressions;
 mod calls;
 mod relations;
@@ -14,6 +15,7 @@ use std::collections::HashSet;
 use meridian_hyperfunctions::quote_identifier;
 use meridian_planner_syntax::name::QualifiedName;
 
+pub use self::citext::calls_citext;
 pub use self::constants::{LabelRename, column_types, relation_constants, renamed_labels, time_constants};
 pub use self::described::ExprDeparser;
 use self::relations::PrintedNames;

@@ -298,7 +298,7 @@ impl<'a> GenericPlanBuilder<'a> {
             _ if self.variables.is_some() || !self.generic_parameters.contains(&index) => {
                 QueryParameter::Value(value.clone())
             }
-            ScalarValue::Utf8(_) => QueryParameter::Open,
+            ScalarValue::Utf8(_) => QueryParameter::OpenString,
             _ => QueryParameter::Typed(ExprType::of_arrow(&value.data_type())),
         };
         let lifted = |lifted: &LiftedConstant| match &lifted.what {

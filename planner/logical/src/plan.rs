@@ -196,8 +196,10 @@ impl<'a> StatementPlanner<'a> {
         let names = NameResolver::new(self.statement());
         let mut parameters = self.parameters.lock();
         let before = if parameters.may_grow { Some(parameters.all.clone()) } else { None };
+        let text_count = parameters.texts.len();
+        parameters.string_places.clear();
         let bound = bind(Binder::new(&names, &self.environment.format, &mut parameters), &names)?;
-        if before.is_none_or(|before| before == parameters.all) {
+        if before.is_none_or(|before| before == parameters.all) && parameters.texts.len() == text_count {
             return Ok(bound);
         }
         bind(Binder::new(&names, &self.environment.format, &mut parameters), &names)

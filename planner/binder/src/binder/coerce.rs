@@ -4,7 +4,7 @@ use std::cmp::Ordering;
 
 use datafusion::common::ScalarValue;
 use meridian_planner_base::catalog_types::CatalogType;
-use meridian_planner_base::error::SqlError;
+use meridian_planner_base::error::{SourceLocation, SqlError};
 use meridian_proto::sqlstate::{CANNOT_COERCE, DATATYPE_MISMATCH};
 
 use super::collations::collated;
@@ -13,7 +13,7 @@ use crate::Result;
 use crate::casts::{CastContext, common_type, is_allowed};
 use crate::derivation::DerivedCollation;
 use crate::tree::{BoundExpr, BoundQuery, ExprKind, RelationSource};
-use crate::types::{BoundField, ExprType, TypeCategory, Typmod};
+use crate::types::{BoundField, CITEXT, ExprType, TypeCategory, Typmod};
 
 impl Binder<'_> {
     /// Converts a value by a cast that is known to exist. A literal is read as the type, a parameter takes it.
@@ -27,6 +27,9 @@ impl Binder<'_> {
         let place = value.place;
         if *to == ExprType::Catalog(CatalogType::Regclass) {
             self.check_relation_name(&value)?;
+        }
+        if *to == CITEXT && context == CastContext::Implicit && value.value_type == ExprType::Unknown {
+            self.keep_as_text(place);
         }
         let value = match value.node {
             _ if *to == ExprType::Unknown => return Ok(value),
@@ -67,9 +70,17 @@ impl Binder<'_> {
         self.convert(value, to, None, CastContext::Implicit)
     }
 
+    /// Makes a text of the string parameter at this place, if there is one. Beside it, a citext is compared as a text.
+    fn keep_as_text(&mut self, place: Option<SourceLocation>) {
+        let found = self.parameters.string_places.iter().find(|(own, _)| Some(*own) == place);
+        let Some(&(_, index)) = found else { return };
+        self.parameters.texts.insert(index);
+        self.type_parameter(index, &ExprType::Text);
+    }
+
     fn type_parameter(&mut self, index: usize, to: &ExprType) -> BoundExpr {
         let parameter = &mut self.parameters.all[index];
-        if *parameter == QueryParameter::Open {
+        if parameter.is_open() {
             *parameter = QueryParameter::Typed(to.clone());
         }
         let parameter_type =

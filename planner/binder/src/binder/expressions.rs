@@ -40,7 +40,7 @@ impl Binder<'_> {
             Syntax::CompoundIdentifier(parts) => self.name(parts),
             Syntax::CompoundFieldAccess { root, access_chain } => self.access(root, access_chain),
             Syntax::QualifiedWildcard(name, _) => self.starred_row(name),
-            Syntax::Value(value) => self.value(&value.value),
+            Syntax::Value(value) => self.value(&value.value, super::errors::place_of(value.span)),
             Syntax::Nested(inner) => self.expr(inner),
             Syntax::BinaryOp { left, op, right } => self.binary(left, op, right),
             Syntax::UnaryOp { op, expr } => self.unary(*op, expr),

@@ -169,7 +169,7 @@ impl Binder<'_> {
                 let ValuesCell::Parameter(number @ ..=PARAMETERS_MAX) = *values.cell(row, index) else { continue };
                 let all = &mut self.parameters.all;
                 all.resize(all.len().max(number), QueryParameter::Open);
-                if all[number - 1] == QueryParameter::Open || all[number - 1] == typed {
+                if all[number - 1].is_open() || all[number - 1] == typed {
                     all[number - 1] = QueryParameter::declared(sql_type);
                     self.state().cell_parameters.push((number - 1, sql_type.clone()));
                 }

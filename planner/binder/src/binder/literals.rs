@@ -5,7 +5,7 @@ use datafusion::common::ScalarValue;
 use meridian_hyperfunctions::numerics::narrowed;
 use meridian_pgtypes::{DynamicAbbreviation, FormatSettings, from_text, with_fields};
 use meridian_planner_base::catalog_types::CatalogType;
-use meridian_planner_base::error::SqlError;
+use meridian_planner_base::error::{SourceLocation, SqlError};
 use meridian_planner_base::typed_values::without_type;
 use meridian_planner_syntax::types::modifier;
 use meridian_proto::SqlType;
@@ -38,7 +38,7 @@ pub(super) fn integer(number: i32) -> BoundExpr {
 }
 
 impl Binder<'_> {
-    pub(super) fn value(&mut self, value: &Value) -> Result<BoundExpr> {
+    pub(super) fn value(&mut self, value: &Value, place: Option<SourceLocation>) -> Result<BoundExpr> {
         Ok(match value {
             Value::Number(digits, _) => self.number(&digits.replace('_', ""))?,
             Value::SingleQuotedString(text)
@@ -48,7 +48,7 @@ impl Binder<'_> {
             Value::DollarQuotedString(text) => literal(&text.value),
             Value::Boolean(flag) => BoundExpr::new(ExprKind::Constant((*flag).into()), ExprType::Bool),
             Value::Null => null(),
-            Value::Placeholder(name) => self.parameter(name)?,
+            Value::Placeholder(name) => self.parameter(name, place)?,
             Value::SingleQuotedByteStringLiteral(digits) => {
                 self.read_literal(Some(format!("b{digits}")), &BIT, None)?
             }
@@ -68,7 +68,7 @@ impl Binder<'_> {
         }
     }
 
-    fn parameter(&mut self, name: &str) -> Result<BoundExpr> {
+    fn parameter(&mut self, name: &str, place: Option<SourceLocation>) -> Result<BoundExpr> {
         let missing = || SqlError::new(UNDEFINED_PARAMETER, format!("there is no parameter {name}"));
         let Some(digits) = name.strip_prefix('$').filter(|digits| digits.bytes().all(|digit| digit.is_ascii_digit()))
         else {
@@ -83,8 +83,18 @@ impl Binder<'_> {
         if self.parameters.may_grow && (self.parameters.all.len()..PARAMETERS_MAX).contains(&index) {
             self.parameters.all.resize(index + 1, QueryParameter::Open);
         }
-        Ok(match self.parameters.all.get(index).ok_or_else(missing)? {
-            QueryParameter::Open => BoundExpr::new(ExprKind::Parameter(index), ExprType::Unknown),
+
+        let parameter = self.parameters.all.get(index).ok_or_else(missing)?;
+        if matches!(parameter, QueryParameter::OpenString | QueryParameter::Value(ScalarValue::Utf8(_))) {
+            self.parameters.string_places.extend(place.map(|place| (place, index)));
+        }
+        Ok(match parameter {
+            QueryParameter::Open | QueryParameter::OpenString => {
+                BoundExpr::new(ExprKind::Parameter(index), ExprType::Unknown)
+            }
+            QueryParameter::Value(text @ ScalarValue::Utf8(_)) if self.parameters.texts.contains(&index) => {
+                BoundExpr::new(ExprKind::Constant(text.clone()), ExprType::Text)
+            }
             QueryParameter::Typed(parameter_type) => BoundExpr::new(ExprKind::Parameter(index), parameter_type.clone()),
             QueryParameter::Value(ScalarValue::Utf8(text)) => {
                 BoundExpr::new(ExprKind::Literal(text.clone()), ExprType::Unknown)

@@ -3,6 +3,7 @@
 use meridian_hyperfunctions::quote_identifier;
 use meridian_hyperfunctions::rows::ROW_ADDRESS;
 
+use super::citext::{operator_in, schema_of};
 use super::{Printer, UNPRINTABLE, direction, path};
 use crate::binder::DENIED_COLUMN;
 use crate::registry::FunctionImpl;
@@ -38,7 +39,9 @@ impl<'a> Printer<'a> {
             }
             [state] if call.function.transition.is_some() => self.expr(state),
             [only] if call.function.is_operator() => format!("{name} {}", self.operand(only)),
-            both if call.function.is_operator() => self.joined(both, &format!(" {name} ")),
+            both if call.function.is_operator() => {
+                self.joined(both, &format!(" {} ", operator_in(schema_of(&call.function), name)))
+            }
             [] if schema.is_none() && BARE.split(' ').any(|word| word == name) => name.to_uppercase(),
             all => format!("{}({})", name_of(&call.function), self.arguments(call, all)),
         }
@@ -116,7 +119,7 @@ impl<'a> Printer<'a> {
 }
 
 fn name_of(function: &FunctionOverload) -> String {
-    match function.schema.as_deref() {
+    match schema_of(function) {
         None if KEYWORDS.contains(&function.name.as_str()) => format!("\"{}\"", function.name),
         schema => path(schema, &function.name),
     }

@@ -5,6 +5,7 @@ use datafusion::common::ScalarValue;
 use meridian_hyperfunctions::quote_identifier;
 
 use super::calls::{BARE, KEYWORDS};
+use super::citext::{operator_in, schema_of, schema_of_comparison};
 use super::constants::{quoted, relation_constants, text_of};
 use super::expressions::{name_of, words_of, written};
 use super::path;
@@ -56,16 +57,17 @@ impl ExprDeparser<'_> {
             ExprKind::And(terms) => self.joined(terms, " AND ", value)?,
             ExprKind::Or(terms) => self.joined(terms, " OR ", value)?,
             ExprKind::Not(inner) => match &inner.node {
-                ExprKind::In(all) => self.listed(all, "<> ALL", value)?,
+                ExprKind::In(all) => self.listed(all, ["<>", "ALL"], value)?,
                 _ => format!("NOT {}", self.operand(inner, value)?),
             },
             ExprKind::Test(inner, test) => format!("{} IS {}", self.operand(inner, value)?, words_of(*test)),
             ExprKind::IsDistinct(pair) => self.joined(pair.as_slice(), " IS DISTINCT FROM ", value)?,
-            ExprKind::In(all) => self.listed(all, "= ANY", value)?,
+            ExprKind::In(all) => self.listed(all, ["=", "ANY"], value)?,
             ExprKind::Quantified { call, is_all } => {
                 let [left, array] = call.arguments.as_slice() else { return None };
                 let word = if *is_all { "ALL" } else { "ANY" };
-                format!("{} {} {word} ({})", self.operand(left, value)?, call.function.name, self.expr(array)?)
+                let operator = operator_in(self.unless_searched(schema_of(&call.function)), &call.function.name);
+                format!("{} {operator} {word} ({})", self.operand(left, value)?, self.expr(array)?)
             }
             ExprKind::Case(case) => self.case(case)?,
             ExprKind::Choice(choice, values) => format!("{}({})", name_of(*choice), self.list(values)?),
@@ -80,6 +82,10 @@ impl ExprDeparser<'_> {
             }
             _ => return None,
         })
+    }
+
+    fn unless_searched<'s>(&self, schema: Option<&'s str>) -> Option<&'s str> {
+        schema.filter(|schema| !(self.is_searched)(schema))
     }
 
     fn names_relation(&self, constant: &BoundExpr) -> bool {
@@ -117,6 +123,7 @@ impl ExprDeparser<'_> {
 
     fn call(&self, call: &ResolvedCall, value: &BoundExpr) -> Option<String> {
         let (name, schema) = (call.function.name.as_str(), call.function.schema.as_deref());
+        let shown_schema = self.unless_searched(schema_of(&call.function));
         let skips = call.places.iter().enumerate().any(|(index, place)| *place > index);
         Some(match call.arguments.as_slice() {
             _ if call.function.array_parameter().is_some() => return None,
@@ -124,16 +131,17 @@ impl ExprDeparser<'_> {
             [only] if call.function.is_operator() => format!("{name} {}", self.operand(only, value)?),
             [left, right] if call.function.is_operator() => {
                 let (left, right) = (unwidened(left), unwidened(right));
-                format!("{} {name} {}", self.operand(left, value)?, self.operand(right, value)?)
+                let operator = operator_in(shown_schema, name);
+                format!("{} {operator} {}", self.operand(left, value)?, self.operand(right, value)?)
             }
             [] if schema.is_none() && BARE.split(' ').any(|word| word == name) => name.to_uppercase(),
             _ if schema.is_none() && KEYWORDS.contains(&name) => return None,
-            all => format!("{}({})", path(schema.filter(|schema| !(self.is_searched)(schema)), name), self.list(all)?),
+            all => format!("{}({})", path(shown_schema, name), self.list(all)?),
         })
     }
 
     /// IN is a comparison with an array, which is converted as a whole.
-    fn listed(&self, all: &[BoundExpr], comparison: &str, parent: &BoundExpr) -> Option<String> {
+    fn listed(&self, all: &[BoundExpr], [symbol, word]: [&str; 2], parent: &BoundExpr) -> Option<String> {
         let (value, items) = all.split_first()?;
         let as_varchar = |item: &BoundExpr| match &item.node {
             ExprKind::Cast(inner, CastContext::Implicit) if inner.value_type == ExprType::Varchar => {
@@ -146,7 +154,8 @@ impl ExprDeparser<'_> {
             Some(items) => format!("(ARRAY[{}])::text[]", self.list(&items)?),
             None => format!("ARRAY[{}]", self.list(items)?),
         };
-        Some(format!("{} {comparison} ({array})", self.operand(value, parent)?))
+        let operator = operator_in(self.unless_searched(schema_of_comparison(all)), symbol);
+        Some(format!("{} {operator} {word} ({array})", self.operand(value, parent)?))
     }
 
     fn case(&self, case: &BoundCase) -> Option<String> {

@@ -3,6 +3,7 @@
 use datafusion::common::ScalarValue;
 use meridian_hyperfunctions::quote_identifier;
 
+use super::citext::{operator_in, schema_of, schema_of_comparison};
 use super::constants::{constant, quoted, type_name};
 use super::{PrintStyle, Printer, UNPRINTABLE};
 use crate::casts::CastContext;
@@ -46,9 +47,25 @@ impl<'a> Printer<'a> {
             ExprKind::Not(inner) => format!("NOT {}", self.operand(inner)),
             ExprKind::Test(inner, test) => format!("{} IS {}", self.operand(inner), words_of(*test)),
             ExprKind::IsDistinct(pair) => self.joined(pair.as_slice(), " IS DISTINCT FROM "),
+            ExprKind::Between { parts, is_symmetric }
+                if let schema @ Some(_) = schema_of_comparison(parts.as_slice()) =>
+            {
+                let [value, low, high] = parts.each_ref().map(|part| self.operand(part));
+                let [at_least, at_most] = [">=", "<="].map(|symbol| operator_in(schema, symbol));
+                let within =
+                    |low: &str, high: &str| format!("({value} {at_least} {low}) AND ({value} {at_most} {high})");
+                if *is_symmetric {
+                    format!("({}) OR ({})", within(&low, &high), within(&high, &low))
+                } else {
+                    within(&low, &high)
+                }
+            }
             ExprKind::Between { parts, is_symmetric } => {
                 let order = if *is_symmetric { " SYMMETRIC" } else { "" };
                 format!("{} BETWEEN{order} {}", self.operand(&parts[0]), self.joined(&parts[1..], " AND "))
+            }
+            ExprKind::In(all) if let schema @ Some(_) = schema_of_comparison(all) => {
+                format!("{} {} ANY (ARRAY[{}])", self.operand(&all[0]), operator_in(schema, "="), self.list(&all[1..]))
             }
             ExprKind::In(all) => format!("{} IN ({})", self.operand(&all[0]), self.list(&all[1..])),
             ExprKind::Quantified { call, is_all } => {
@@ -57,7 +74,8 @@ impl<'a> Printer<'a> {
                 let is_query =
                     matches!(self.styled(&call.arguments[1]).node, ExprKind::Subquery(SublinkKind::Value, _));
                 let cast = if is_query { format!("::{}", type_name(&call.arguments[1])) } else { String::new() };
-                format!("{left} {} {} ({array}{cast})", call.function.name, quantifier(*is_all))
+                let operator = operator_in(schema_of(&call.function), &call.function.name);
+                format!("{left} {operator} {} ({array}{cast})", quantifier(*is_all))
             }
             ExprKind::Case(case) => self.case(case),
             ExprKind::Choice(choice, values) => format!("{}({})", name_of(*choice), self.list(values)),
@@ -171,10 +189,11 @@ impl<'a> Printer<'a> {
             SublinkKind::Quantified { values, comparison, is_all } => {
                 let left =
                     if let [only] = &values[..] { self.operand(only) } else { format!("({})", self.list(values)) };
+                let schema = schema_of_comparison(values);
                 match (comparison, is_all) {
-                    (ComparisonOp::Eq, false) => format!("{left} IN "),
-                    (ComparisonOp::NotEq, true) => format!("{left} NOT IN "),
-                    _ => format!("{left} {} {} ", comparison.symbol(), quantifier(*is_all)),
+                    (ComparisonOp::Eq, false) if schema.is_none() => format!("{left} IN "),
+                    (ComparisonOp::NotEq, true) if schema.is_none() => format!("{left} NOT IN "),
+                    _ => format!("{left} {} {} ", operator_in(schema, comparison.symbol()), quantifier(*is_all)),
                 }
             }
         };

@@ -7,7 +7,7 @@ use meridian_pgtypes::{FormatSettings, to_text};
 use meridian_planner_base::error::SqlError;
 use meridian_planner_binder::binder::{Binder, ClauseKind, QueryParameters, QueryPurpose, SuppliedRelation};
 use meridian_planner_binder::catalog::{BinderCatalog, ResolvedRelation, TablePolicies};
-use meridian_planner_binder::print::{ExprDeparser, relation_constants, time_constants};
+use meridian_planner_binder::print::{ExprDeparser, calls_citext, print_value, relation_constants, time_constants};
 use meridian_planner_binder::registry::{FunctionKind, FunctionOverload};
 use meridian_planner_binder::tree::{BoundExpr, BoundQuery, ExprKind};
 use meridian_planner_binder::types::{BoundField, CITEXT, DomainType, EnumTypes, ExprType};
@@ -19,7 +19,7 @@ use meridian_proto::catalog::Table;
 use meridian_proto::collation::Collation;
 use meridian_proto::schema::Column;
 
-use crate::statement_catalog::StatementCatalog;
+use crate::statement_catalog::{PUBLIC, StatementCatalog};
 
 /// The columns that expressions may name.
 pub struct ExpressionDeparser<'a> {
@@ -93,8 +93,22 @@ impl<'a> ExpressionDeparser<'a> {
         let is_read_back = |shown: &String| {
             shown == text || self.bind(shown, to).and_then(|again| describe(&again, false)).as_ref() == Some(shown)
         };
-        let shown = describe(&query, false).filter(is_read_back)?;
+        let Some(shown) = describe(&query, false).filter(is_read_back) else {
+            return self.with_schema_of_citext(&query).map(|text| format!("({text})"));
+        };
         self.of_session(&query).or_else(|| if self.is_pretty { describe(&query, true) } else { Some(shown) })
+    }
+
+    /// The condition of a trigger, which is shown as it was written unless citext needs its schema.
+    pub(super) fn trigger_condition(&self, text: &str) -> String {
+        let rows = ["old", "new"].map(|name| SuppliedRelation { name: name.to_owned(), ..self.row.clone() });
+        let query = self.bind_over(text, &[], &rows);
+        query.and_then(|query| self.with_schema_of_citext(&query)).unwrap_or_else(|| text.to_owned())
+    }
+
+    /// `None` unless the expression calls citext, and the search path would not find that.
+    fn with_schema_of_citext(&self, query: &BoundQuery) -> Option<String> {
+        (!self.catalog.searches(PUBLIC) && calls_citext(query)).then(|| print_value(query))
     }
 
     /// A constant time or interval, in the session's styles. Rails reads such a default as it reads a value.
@@ -113,10 +127,14 @@ impl<'a> ExpressionDeparser<'a> {
     }
 
     fn bind(&self, text: &str, to: &[BoundField]) -> Option<BoundQuery> {
+        self.bind_over(text, to, std::slice::from_ref(&self.row))
+    }
+
+    fn bind_over(&self, text: &str, to: &[BoundField], rows: &[SuppliedRelation]) -> Option<BoundQuery> {
         let (format, mut parameters) = (FormatSettings::default(), QueryParameters::default());
         let purpose = QueryPurpose { clause: ClauseKind::Argument, columns: to };
         let binder = Binder::new(self, &format, &mut parameters);
-        binder.bind_values(&[&parse_expression(text).ok()?], std::slice::from_ref(&self.row), purpose).ok()
+        binder.bind_values(&[&parse_expression(text).ok()?], rows, purpose).ok()
     }
 }
 

@@ -10,6 +10,7 @@ use meridian_proto::object::{ObjectKind, SchemaObject, Trigger, TriggerEvent};
 use meridian_proto::role::{EVERYBODY, ObjectClass};
 
 use super::enums;
+use super::expressions::ExpressionDeparser;
 use super::relations::schemas;
 use super::types::type_by_name;
 use super::values::{CatalogValue, NamedRow};
@@ -96,6 +97,7 @@ pub(super) fn routine_name(catalog: &StatementCatalog, oid: u32, with_types: boo
 pub(super) fn trigger_definition(catalog: &StatementCatalog, oid: u32, is_pretty: bool) -> Option<String> {
     let ObjectKind::Trigger(trigger) = &catalog.object_by_oid(oid)?.kind else { return None };
     let table = catalog.table(trigger.table)?;
+    let spelling = ExpressionDeparser::of_table(catalog, &table, is_pretty);
     let table = if is_pretty && catalog.searches(&table.namespace) {
         quote_identifier(&table.name)
     } else {
@@ -107,7 +109,8 @@ pub(super) fn trigger_definition(catalog: &StatementCatalog, oid: u32, is_pretty
         event => event.word().to_owned(),
     };
     let (name, events) = (quote_identifier(&trigger.name), events(trigger).map(shown).collect::<Vec<_>>().join(" OR "));
-    let condition = trigger.condition.as_ref().map(|text| format!("WHEN ({text}) ")).unwrap_or_default();
+    let condition = trigger.condition.as_ref().map(|text| format!("WHEN ({}) ", spelling.trigger_condition(text)));
+    let condition = condition.unwrap_or_default();
     let (timing, level, action) = (trigger.timing(), trigger.level(), action(catalog, trigger)?);
     let referencing = referencing(trigger);
     Some(format!(

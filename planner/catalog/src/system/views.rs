@@ -4,9 +4,11 @@ use chrono::Utc;
 use meridian_planner_base::activity::{ListedStatement, ListedStatementKind};
 use meridian_planner_base::settings::listing::SettingRow;
 use meridian_planner_base::supervision::uninterrupted;
+use meridian_planner_binder::print::{PrintStyle, calls_citext, print};
 use meridian_planner_logical::names;
 use meridian_planner_syntax::name::QualifiedName;
 use meridian_planner_syntax::relation_names::map_relations;
+use meridian_planner_syntax::trees::parse_query_text;
 use meridian_proto::object::ObjectKind;
 use meridian_proto::zone::{ZoneDatabase, ZoneRules};
 
@@ -72,7 +74,20 @@ pub(super) fn view_query(catalog: &StatementCatalog, oid: u32) -> Option<String>
         return Some(format!(" SELECT * FROM {}.{} /* built into the server */;", view.schema, view.name));
     }
     let objects = catalog.objects();
-    let ObjectKind::View(view) = &objects.iter().find(|object| relation_of(object) == oid)?.kind else { return None };
+    let object = objects.iter().find(|object| relation_of(object) == oid)?;
+    let ObjectKind::View(view) = &object.kind else { return None };
+    if !catalog.searches(PUBLIC)
+        && catalog.has_citext()
+        && let Ok(written) = parse_query_text(&view.query)
+        && let relations = catalog.within_view(object).unchecked()
+        && let Some(query) = uninterrupted(|| names::described_query(&relations, &written))
+        && calls_citext(&query)
+        && let printed = print(&query, PrintStyle::Typed, None)
+        && parse_query_text(&printed).is_ok()
+    {
+        return Some(format!(" {printed};"));
+    }
+
     // The stored text leaves out `public`, which a reader without it on the search path needs.
     let mut qualify = |name: &QualifiedName| {
         let in_public = QualifiedName { schema: Some(PUBLIC.to_owned()), name: name.name.clone() };
