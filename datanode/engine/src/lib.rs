@@ -67,10 +67,11 @@ pub use scan::{
     SortKey, TimeGrid, ValueBound, ZoneValue,
 };
 pub use shard::{
-    AppendedWrite, CaptureFacts, ChunkCapture, ChunkCopy, ChunkForm, ChunkSizes, ChunkSpec, CompactionLimits,
-    CompressOutcome, CompressionOrder, CopyPart, DecompressOutcome, DifferenceSpec, DifferenceStream, KeyMatches,
-    KeySearch, OpenIntent, OrderBy, PendingAnswer, RecoveryReport, RestoreInput, RestorePart, ScanMemory, ScanStream,
-    SegmentBytes, Shard, ShardOptions, ShardStatus, SortedScan, SortedStream, TierOutcome, UnreadScan, WriteAck,
+    AppendedWrite, BandLimits, CaptureFacts, ChunkCapture, ChunkCopy, ChunkForm, ChunkSizes, ChunkSpec,
+    CompactionLimits, CompressOutcome, CompressionOrder, CopyPart, DecompressOutcome, DifferenceSpec, DifferenceStream,
+    KeyMatches, KeySearch, OpenIntent, OrderBy, PendingAnswer, RecoveryReport, RestoreInput, RestorePart, ScanMemory,
+    ScanStream, SegmentBytes, Shard, ShardOptions, ShardStatus, SortedScan, SortedStream, TierOutcome, UnreadScan,
+    WriteAck,
 };
 pub use statistics::{FactAnswer, FactAnswers, SummaryAggregate};
 pub use strategies::{BucketSearch, GroupMemory, GroupStates, ReadStrategy, SeriesPredicate, SeriesSearch, SeriesTest};

@@ -52,6 +52,7 @@ pub(crate) use read_ahead::AHEAD_BYTES_MAX;
 pub use read_ahead::UncachedPages;
 pub use reader::{RowGroup, RowGroupCommits, RowGroupRows, SegmentExpectation, SegmentReader};
 pub use relabel::{SegmentLabel, SegmentRelabeler};
+pub(crate) use series_block_writer::{WIDTHS_US, series_of};
 pub use series_blocks::{SeriesBlockColumn, SeriesBlocks};
 pub use shared_page::SharedPage;
 pub use statistics::ZoneStatistics;

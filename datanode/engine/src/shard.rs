@@ -5,6 +5,7 @@
 //! replicas (`outbox`). Once it is acknowledged, `apply` puts its rows into the memtable and answers the caller.
 
 mod unread;
+mod bands;
 mod budget;
 mod due;
 mod footprints;
@@ -106,6 +107,7 @@ use crate::tombstone::DeletedRows;
 use crate::wal::Wal;
 
 pub use self::arbitrary::{log_arbitrary, manifest_arbitrary};
+pub use self::bands::BandLimits;
 pub use self::budget::{ScanMemory, ScanPermit, UnreadScan};
 pub use self::capture::{CaptureFacts, ChunkCapture, ChunkForm, SegmentBytes};
 pub use self::compress::{ChunkSizes, CompressOutcome, CompressionOrder, DecompressOutcome, OrderBy};

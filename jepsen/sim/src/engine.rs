@@ -19,9 +19,9 @@ use futures::{FutureExt, pin_mut};
 use meridian_engine::disk::simulated::{self, DiskOmission, FaultyWrite, SkippedCheck};
 use meridian_engine::pace::executor::{self, TaskQueue, simulate};
 use meridian_engine::{
-    ChunkSpec, CommitDecision, CompactionLimits, CompressionOrder, DecideTransaction, DiskError, EngineError, OrderBy,
-    OutcomeQuery, RecoveryReport, ReplicaWrite, ResolvedSequences, ScanSpec, Shard, ShardOptions, SimulatedDisk,
-    SortKey, TransactionOutcome, WriteMode,
+    BandLimits, ChunkSpec, CommitDecision, CompactionLimits, CompressionOrder, DecideTransaction, DiskError,
+    EngineError, OrderBy, OutcomeQuery, RecoveryReport, ReplicaWrite, ResolvedSequences, ScanSpec, Shard, ShardOptions,
+    SimulatedDisk, SortKey, TransactionOutcome, WriteMode,
 };
 use meridian_proto::release::ClusterVersion;
 use meridian_proto::replicas::ReplicaSet;
@@ -819,6 +819,7 @@ pub(crate) fn options() -> ShardOptions {
         memtable_bytes_max: 64 << 10,
         intent_bytes_max: 8 << 10,
         compaction: CompactionLimits { overlap_max: 3, small_count: 4, ..CompactionLimits::default() },
+        bands: BandLimits { chunk_rows_min: 4, rows_min: 4, series_rows_min: 8, newest_series_rows_min: 1 },
         rewrite_bytes_max: 64 << 10,
         open_files_max: 2,
         ..ShardOptions::new(ShardId(0), directory(), ClusterId(9), NodeId(2))

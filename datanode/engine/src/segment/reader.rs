@@ -309,7 +309,21 @@ impl<F: DiskFile> SegmentReader<F> {
         pause: &impl AsyncFn(),
     ) -> Result<RowGroupRows, EngineError> {
         let all = 0..self.row_group(row_group).rows;
-        let selection = PageSelection::new(all.end, std::slice::from_ref(&all));
+        self.read_once(row_group, columns, std::slice::from_ref(&all), pause).await
+    }
+
+    /// Like [`Self::read_ranges`], but the pages are not cached.
+    ///
+    /// # Panics
+    /// As [`Self::read_ranges`].
+    pub async fn read_once(
+        &self,
+        row_group: usize,
+        columns: &[Column],
+        ranges: &[Range<usize>],
+        pause: &impl AsyncFn(),
+    ) -> Result<RowGroupRows, EngineError> {
+        let selection = PageSelection::new(self.row_group(row_group).rows, ranges);
         self.read_selection(
             row_group,
             columns,

@@ -215,7 +215,7 @@ impl<D: Disk> Inner<D> {
         let plain_bytes: u64 = plain.map(|segment| segment.stored.file_bytes).sum();
         let before = state.files.compression.as_ref().map_or(0, |compression| compression.bytes_before);
         Some((
-            SegmentRewrite { chunk: Rc::clone(chunk), inputs, order, is_compressed: true, edit: RowEdit::Keep },
+            SegmentRewrite { chunk: Rc::clone(chunk), inputs, order, is_compressed: true, edit: RowEdit::CutIntoBands },
             before + plain_bytes,
         ))
     }

@@ -2,16 +2,18 @@
 //! that no other segment interrupts is passed on as a slice.
 
 use std::collections::{BTreeMap, VecDeque};
-use std::ops::Range;
+use std::ops::{Range, RangeInclusive};
 use std::rc::Rc;
 use std::sync::Arc;
 
 use arrow::array::{BooleanArray, RecordBatch};
+use arrow::buffer::BooleanBuffer;
 use arrow::compute::filter_record_batch;
 use arrow::datatypes::{Field, Schema, SchemaRef};
 use arrow::error::ArrowError;
 use meridian_proto::Ts;
-use meridian_proto::schema::TableSchema;
+use meridian_proto::row_hash::numbers_of_times;
+use meridian_proto::schema::{Column, TableSchema};
 
 use crate::disk::DiskFile;
 use crate::error::EngineError;
@@ -36,6 +38,15 @@ pub struct MergeInput<F: DiskFile> {
     /// Deleted rows to leave out, sorted, by row group.
     pub deleted: Rc<BTreeMap<usize, Vec<u32>>>,
     pub restamped: Rc<RestampedRows>,
+    /// The only rows to take.
+    pub band: Option<TimeBand>,
+}
+
+/// The rows whose times lie in a range. NULL counts as the least time.
+#[derive(Clone)]
+pub struct TimeBand {
+    pub column: Column,
+    pub times: RangeInclusive<i64>,
 }
 
 /// Schema and order of the merged rows.
@@ -54,10 +65,47 @@ pub struct GroupRows {
     pub commits: Vec<u64>,
 }
 
+impl<F: DiskFile> MergeInput<F> {
+    /// All rows of a new segment.
+    pub fn of(reader: Rc<SegmentReader<F>>) -> Self {
+        Self { reader, commit: None, deleted: Rc::default(), restamped: Rc::default(), band: None }
+    }
+
+    pub fn within(&self, band: &TimeBand) -> Self {
+        Self {
+            reader: Rc::clone(&self.reader),
+            commit: self.commit,
+            deleted: Rc::clone(&self.deleted),
+            restamped: Rc::clone(&self.restamped),
+            band: Some(band.clone()),
+        }
+    }
+
+    /// The rows of a row group that lie in the band, deleted or not.
+    async fn select(&self, group: usize) -> Result<Vec<Range<usize>>, EngineError> {
+        let facts = self.reader.row_group(group);
+        let Some(TimeBand { column, times }) = &self.band else { return Ok(std::iter::once(0..facts.rows).collect()) };
+        let is_outside = facts.time.is_some_and(|(min, max)| max < *times.start() || *times.end() < min);
+        if is_outside && column.not_null {
+            return Ok(Vec::new());
+        }
+
+        let read = self.reader.read(group, std::slice::from_ref(column), &breathe).await?;
+        let stored = numbers_of_times(read.batch.column(0)).map_err(arrow)?;
+        let is_within: BooleanBuffer = stored.iter().map(|time| times.contains(&time.unwrap_or(i64::MIN))).collect();
+        Ok(is_within.set_slices().map(|(start, end)| start..end).collect())
+    }
+}
+
 impl MergeTarget {
     /// Reads a row group as rows of the table's current schema.
     pub async fn read<F: DiskFile>(&self, source: &MergeInput<F>, group: usize) -> Result<GroupRows, EngineError> {
-        let rows = source.reader.read(group, &self.schema.columns, &breathe).await?;
+        let selected = source.select(group).await?;
+        if selected.is_empty() {
+            return Ok(GroupRows { batch: RecordBatch::new_empty(self.arrow()), commits: Vec::new() });
+        }
+
+        let rows = source.reader.read_once(group, &self.schema.columns, &selected, &breathe).await?;
         let count = rows.batch.num_rows();
         let mut commits = match (source.commit, &rows.commits) {
             (Some(commit), _) => vec![self.merged_commit(commit); count],
@@ -67,13 +115,18 @@ impl MergeTarget {
             }
         };
         for (row, commit) in source.restamped.get(&group).into_iter().flatten() {
+            assert!(source.band.is_none(), "rows are restamped by their numbers in the whole row group");
             commits[*row as usize] = commit.0;
         }
         let Some(deleted) = source.deleted.get(&group).filter(|deleted| !deleted.is_empty()) else {
             return Ok(GroupRows { batch: rows.batch, commits });
         };
-        let is_left: BooleanArray =
-            (0..count as u32).map(|row| Some(deleted.binary_search(&row).is_err())).collect::<Vec<_>>().into();
+        let is_left: BooleanArray = selected
+            .into_iter()
+            .flatten()
+            .map(|row| Some(deleted.binary_search(&(row as u32)).is_err()))
+            .collect::<Vec<_>>()
+            .into();
         let batch = filter_record_batch(&rows.batch, &is_left).map_err(arrow)?;
         Ok(GroupRows { commits: is_left.values().set_indices().map(|row| commits[row]).collect(), batch })
     }
@@ -85,7 +138,7 @@ impl MergeTarget {
 
     /// The table's columns, all nullable: rows from before a column became NOT NULL may have NULLs in it.
     pub fn arrow(&self) -> SchemaRef {
-        let nullable = |column: &meridian_proto::schema::Column| column.sql_type.field(&column.name, true);
+        let nullable = |column: &Column| column.sql_type.field(&column.name, true);
         Arc::new(Schema::new(self.schema.columns.iter().map(nullable).collect::<Vec<Field>>()))
     }
 }
@@ -150,7 +203,7 @@ impl<F: DiskFile> MergeCursor<F> {
             if rows.batch.num_rows() > 0 {
                 break rows;
             }
-            // All rows of this row group are purged.
+            // All rows of this row group are purged, or lie in other bands.
             self.group_next += 1;
         };
         let keys = target.keys.of(&rows.batch).await.map_err(arrow)?;

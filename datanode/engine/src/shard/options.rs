@@ -9,6 +9,7 @@ use meridian_proto::replicas::ReplicaSet;
 use meridian_proto::schema::TableSchema;
 use meridian_proto::{ChunkId, ClusterId, NodeId, ShardId, TableId, Ts};
 
+use super::bands::BandLimits;
 use super::pick::CompactionLimits;
 use crate::manifest::ManifestOwner;
 use crate::objects::TierBackend;
@@ -51,6 +52,7 @@ pub struct ShardOptions {
     /// Memory of compaction and compression.
     pub rewrite_bytes_max: usize,
     pub compaction: CompactionLimits,
+    pub bands: BandLimits,
     /// Limits of a row group in a plain table with an index. A look-up decodes one such row group.
     pub small_row_group: SegmentLimits,
     pub replication: ReplicaLimits,
@@ -89,6 +91,7 @@ impl ShardOptions {
             // written.
             rewrite_bytes_max: 256 << 20,
             compaction: CompactionLimits::default(),
+            bands: BandLimits::default(),
             // One batch of a scan, and 128 KiB in any column: some 100 us of decoding.
             small_row_group: SegmentLimits { row_group_rows_max: 8192, row_group_bytes_max: 1 << 20 },
             replication: ReplicaLimits::default(),

@@ -20,14 +20,15 @@ use futures::{StreamExt, stream};
 use meridian_proto::{Lsn, SegmentId, TableId, Ts};
 
 use super::Inner;
+use super::bands::{BandFacts, pick_bands};
 use super::chunk::{ChunkState, ShardChunk};
 use super::flush::stored;
 use super::live_segment::LiveSegment;
 use super::merge::{
-    GroupRows, MergeCursor, MergeInput, MergeTarget, RestampedRows, SegmentMerge, add_rows_after, gathered,
+    GroupRows, MergeCursor, MergeInput, MergeTarget, RestampedRows, SegmentMerge, TimeBand, add_rows_after, gathered,
 };
 use crate::disk::Disk;
-use crate::error::EngineError;
+use crate::error::{EngineError, flaw};
 use crate::manifest::{CompressionV2, ManifestV3, SegmentV2, validate_rewrite};
 use crate::objects::{self, TierBackend};
 use crate::order::{RowOrder, SortKeyEncoder, sorted_rows};
@@ -57,6 +58,8 @@ pub struct SegmentRewrite<D: Disk> {
 /// Change that a rewrite makes to the rows.
 pub enum RowEdit {
     Keep,
+    /// The rows are kept, and cut into bands of time where that pays.
+    CutIntoBands,
     /// The rows of these tombstones are left out.
     Purge(Rc<[Rc<RowTombstone>]>),
     /// The same, and the new files get numbers of objects.
@@ -308,14 +311,74 @@ impl<'a, D: Disk> RewriteState<'a, D> {
             let commit = input.commit.get().filter(|_| input.run.is_some());
             self.left_out.set(self.left_out.get() + deleted.values().map(|rows| rows.len() as u64).sum::<u64>());
             let restamped = if let RowEdit::Restamp(rows) = &rewrite.edit { Rc::clone(rows) } else { Rc::default() };
-            let source = MergeInput { reader, commit, deleted: Rc::new(deleted), restamped };
+            let source = MergeInput { reader, commit, deleted: Rc::new(deleted), restamped, band: None };
             if sort_all || input.stored.order.order() != rewrite.order {
                 sources.extend(self.sort(&source).await?);
             } else {
                 sources.push_back(source);
             }
         }
-        self.merge_all(sources).await
+
+        let bands =
+            if let RowEdit::CutIntoBands = rewrite.edit { self.plan_bands(&sources).await? } else { Vec::new() };
+        if bands.len() <= 1 {
+            return self.merge_all(sources).await;
+        }
+
+        let mut written = Vec::new();
+        for band in &bands {
+            written.extend(self.merge_all(sources.iter().map(|source| source.within(band)).collect()).await?);
+        }
+        Ok(written)
+    }
+
+    /// The bands for these sorted rows. There are none unless the rows are sorted by series and then by time.
+    async fn plan_bands(&self, sources: &VecDeque<MergeInput<D::File>>) -> Result<Vec<TimeBand>, EngineError> {
+        let time_column = self.sort.time.and_then(|time| self.target.schema.column(time));
+        let is_by_series = !self.order.segment_by.is_empty()
+            && self.order.order_by.first().is_some_and(|by| Some(by.column) == self.sort.time);
+        let summaries: Vec<SegmentSummary> = sources.iter().map(|source| source.reader.summary()).collect();
+        let rows = summaries.iter().map(|summary| summary.rows).sum();
+        let times = summaries.iter().filter_map(|summary| summary.time);
+        let time = times.reduce(|all, time| (all.0.min(time.0), all.1.max(time.1)));
+        let largest = sources.iter().zip(&summaries).max_by_key(|(_, summary)| summary.rows);
+
+        let limits = self.inner.options.bands;
+        let (Some(column), Some(time), Some((largest, _))) = (time_column, time, largest) else {
+            return Ok(Vec::new());
+        };
+        if !is_by_series || rows < limits.chunk_rows_min {
+            return Ok(Vec::new());
+        }
+
+        let series_rows = self.estimate_series_rows(&largest.reader, time).await?;
+        let facts = BandFacts { rows, series_rows, time, others_time_max: self.others_time_max() };
+        Ok(pick_bands(facts, limits).into_iter().map(|times| TimeBand { column: column.clone(), times }).collect())
+    }
+
+    /// The rows that a series has in a range of time, by their rate in the middle row group of a segment.
+    async fn estimate_series_rows(
+        &self,
+        reader: &SegmentReader<D::File>,
+        time: (i64, i64),
+    ) -> Result<u64, EngineError> {
+        let middle = reader.row_groups().len() / 2;
+        let group = reader.row_group(middle);
+        let Some(sampled) = group.time else { return Ok(0) };
+        let columns = self.order.segment_by.iter().filter_map(|id| self.target.schema.column(*id));
+        let keys = reader.read(middle, &columns.cloned().collect::<Vec<_>>(), &breathe).await?.batch;
+        let series_count = segment::series_of(keys.columns(), group.rows).map_err(flaw)?.len();
+
+        // The first row of a series takes no time. So series of one row have no rate, whatever their times are.
+        let steps = (group.rows - series_count) as f64 / series_count as f64;
+        Ok((steps * time.1.abs_diff(time.0) as f64 / sampled.1.abs_diff(sampled.0).max(1) as f64) as u64)
+    }
+
+    /// The latest time in the table's other chunks on this shard.
+    fn others_time_max(&self) -> i64 {
+        let chunks = self.inner.chunks.borrow();
+        let others = chunks.values().filter(|chunk| chunk.id != self.chunk.id).map(|chunk| chunk.state.borrow());
+        others.filter(|state| state.table == self.table).map(|state| state.replica.time_max()).fold(i64::MIN, i64::max)
     }
 
     /// Merges neighbouring sources, as many at a time as fit into memory, until the rest fits into one merge.
@@ -403,7 +466,7 @@ impl<'a, D: Disk> RewriteState<'a, D> {
     async fn reopen(&self, segment: SegmentId) -> Result<MergeInput<D::File>, EngineError> {
         let expected = SegmentExpectation { cluster: self.inner.options.cluster, chunk: self.chunk.id, segment };
         let reader = SegmentReader::open(&self.inner.disk, &self.chunk.directory, expected).await?;
-        Ok(MergeInput { reader: Rc::new(reader), commit: None, deleted: Rc::default(), restamped: Rc::default() })
+        Ok(MergeInput::of(Rc::new(reader)))
     }
 
     /// Sorts the rows of a source into new segments, each as long as memory allows.

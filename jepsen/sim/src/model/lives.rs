@@ -295,7 +295,9 @@ impl<'a> Life<'a> {
                 4 if world.forces_purges => shard.purge(chunk).await,
                 5 if is_primary => {
                     let by_value = OrderBy { column: 2, descending: world.one_in(2), nulls_first: false };
-                    let order = CompressionOrder { segment_by: vec![1], order_by: vec![by_value] };
+                    // Only an order by time is cut into bands.
+                    let order_by = if world.one_in(2) { vec![by_value] } else { Vec::new() };
+                    let order = CompressionOrder { segment_by: vec![1], order_by };
                     shard.compress(chunk, world.epoch(), order).await.map(|_| world.count(ModelActivity::Compression))
                 }
                 6 if is_primary => shard.decompress(chunk, world.epoch()).await.map(drop),

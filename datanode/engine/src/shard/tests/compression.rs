@@ -1,6 +1,8 @@
 //! Compression: states, orders, sizes, and that rows stay what they were.
 
+use super::purges::reload;
 use super::*;
+use crate::scan::{ValueBound, ZoneValue};
 use crate::testing::run;
 
 fn by_host() -> CompressionOrder {
@@ -187,4 +189,35 @@ fn removal_before_a_queued_rewrite_is_no_damage() {
         let (compressed, ()) = futures::join!(shard.compress(CHUNK, EPOCH, CompressionOrder::default()), removal);
         assert!(matches!(compressed, Err(Rejection::Unavailable(_))), "{compressed:?}");
     });
+}
+
+#[test]
+fn a_short_time_reads_one_band_of_a_large_chunk() {
+    let read = |bands| {
+        run(async move {
+            let disk = SimulatedDisk::new(1);
+            let (shard, _) = open(&disk, ShardOptions { bands, ..options(&simulated()) }).await.unwrap();
+            // Five series of 8000 rows. A run, late rows and rows that their own transaction deletes are cut too.
+            shard.write(write(1, (0..39_000).filter(|value| value % 1000 != 7))).await.unwrap();
+            shard.write(write_intent(2, 0, CHUNK, 39_000..40_010)).await.unwrap();
+            shard.flush().await.unwrap();
+            let deletion =
+                ReplicaWrite { deleted: reload(2, 1, 40_000..40_010).deleted, ..write_intent(2, 1, CHUNK, NOTHING) };
+            shard.write(ReplicaWrite { command: CommandId(1), ..deletion }).await.unwrap();
+            shard.decide(decide(2, true, 2)).await.unwrap();
+            shard.write(write(3, (7..39_000).step_by(1000))).await.unwrap();
+            shard.compress(CHUNK, EPOCH, by_host()).await.unwrap();
+            assert_eq!(values_at(&shard, 99).await, up_to(40_000));
+
+            let [min, max] = [21_000_000, 21_099_000].map(|time| Some(ZoneValue::Int(time)));
+            let scan = ScanSpec { bounds: vec![ValueBound { column: 0, min, max }], ..scan_at(99) };
+            let (found, statistics) = scanned(&shard, scan).await.unwrap();
+            assert_eq!(found, Vec::from_iter(21_000..21_100));
+            (shard.chunk_sizes(CHUNK).unwrap().segments, statistics.rows_scanned)
+        })
+    };
+    assert_eq!(read(BandLimits::default()), (1, 40_000));
+    let (segments, rows) =
+        read(BandLimits { chunk_rows_min: 1000, rows_min: 1000, series_rows_min: 1900, newest_series_rows_min: 1 });
+    assert!(segments == 5 && rows < 10_100, "{rows} rows of {segments} segments");
 }
