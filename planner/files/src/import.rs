@@ -15,9 +15,15 @@ use meridian_planner_base::error::SqlError;
 use meridian_proto::SqlType;
 use meridian_proto::arrays::{StackingRules, map_elements, stack};
 use meridian_proto::nan::CanonicalNan;
-use meridian_proto::sqlstate::{DATATYPE_MISMATCH, DATETIME_FIELD_OVERFLOW, NUMERIC_VALUE_OUT_OF_RANGE};
+use meridian_proto::sqlstate::{
+    DATATYPE_MISMATCH, DATETIME_FIELD_OVERFLOW, NUMERIC_VALUE_OUT_OF_RANGE, PROGRAM_LIMIT_EXCEEDED,
+};
 use meridian_proto::time::US_PER_DAY;
 use meridian_proto::types::SQL_TYPE_KEY;
+
+/// Most arrays of several dimensions in one column of a batch. A few bytes of a client make a trailer for each:
+/// 131,072 x 85 slots x 24 bytes = 255 MiB while they are built.
+const NESTED_LISTS_MAX: usize = 1 << 17;
 
 /// The SQL type for a field where no table prescribes one.
 pub fn natural_type(field: &Field) -> Result<SqlType, SqlError> {
@@ -31,6 +37,9 @@ pub fn natural_type(field: &Field) -> Result<SqlType, SqlError> {
             decimal if decimal.is_decimal() => Some(SqlType::Numeric(None)),
             DataType::List(item) | DataType::LargeList(item) if !item.data_type().is_nested() => {
                 Some(SqlType::Array(Box::new(to_sql_type(item.data_type())?)))
+            }
+            DataType::List(item) | DataType::LargeList(item) if is_list(item.data_type()) => {
+                to_sql_type(item.data_type())
             }
             nested if nested.is_nested() => None,
             DataType::Dictionary(_, values) => to_sql_type(values),
@@ -204,12 +213,20 @@ pub(crate) fn lists(
         _ => array,
     };
     let outer = array.as_list::<i32>();
-    if !matches!(outer.value_type(), DataType::List(_) | DataType::LargeList(_) | DataType::FixedSizeList(..)) {
+    if !is_list(&outer.value_type()) {
         return Ok(Arc::new(map_elements(outer, convert)?));
     }
 
+    if outer.len() > NESTED_LISTS_MAX {
+        let message = format!("a batch may have at most {NESTED_LISTS_MAX} lists of lists in a column");
+        return Err(SqlError::new(PROGRAM_LIMIT_EXCEEDED, message));
+    }
     let members = map_elements(outer, |inner| lists(inner, convert))?;
     Ok(Arc::new(stack(&members, StackingRules::Constructor)?))
+}
+
+fn is_list(data_type: &DataType) -> bool {
+    matches!(data_type, DataType::List(_) | DataType::LargeList(_) | DataType::FixedSizeList(..))
 }
 
 fn out_of_range(wanted: &SqlType) -> SqlError {

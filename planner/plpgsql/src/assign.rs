@@ -164,10 +164,10 @@ pub(crate) fn elements_of(array: &Datum) -> Result<Datum, SqlError> {
         .ok_or_else(|| SqlError::new(DATATYPE_MISMATCH, format!("type {} is not an array", array.value_type.shown())))
 }
 
-/// The slices of an array that have its last `depth` dimensions, each as a row.
-pub(crate) fn slices_of(array: Datum, depth: usize) -> Result<Datum, SqlError> {
-    elements_of(&array)?;
-    Ok(Datum { values: Arc::new(unstack(array.values.as_list(), 0, depth)?), value_type: array.value_type })
+/// One of the slices of an array that have its last `depth` dimensions; `None` after the last one.
+pub(crate) fn slice_of(array: &Datum, depth: usize, index: usize) -> Result<Option<Datum>, SqlError> {
+    let slice = unstack(array.values.as_list(), depth, index)?;
+    Ok(slice.map(|slice| Datum { values: Arc::new(slice), value_type: array.value_type.clone() }))
 }
 
 /// The variable of FOREACH is an array if it gets slices, and only then.

@@ -20,7 +20,7 @@ use meridian_proto::sqlstate::{
     SYNTAX_ERROR, TOO_MANY_ROWS,
 };
 
-use crate::assign::{check_loop_variable, elements_of, slices_of};
+use crate::assign::{check_loop_variable, elements_of, slice_of};
 use crate::cursors::refcursor;
 use crate::executor::{BlockEnd, BlockKind, ProcedureOutput, RoutineInterpreter, with_stack};
 use crate::frame::{CallFrame, FrameVariable, ResultRows, VariableValue};
@@ -39,6 +39,7 @@ enum LoopIterations<'a> {
     Range { from: i64, step: i64, count: usize },
     Rows(&'a [PlTarget], ResultRows),
     Elements(&'a [PlTarget], Datum),
+    Slices { target: &'a PlTarget, array: Datum, depth: usize },
     Cursor(String),
 }
 
@@ -382,9 +383,12 @@ impl RoutineInterpreter<'_> {
                 if array.is_null() {
                     return Err(SqlError::new(NULL_VALUE_NOT_ALLOWED, "FOREACH expression must not be null"));
                 }
-                let values = if *slice_depth == 0 { elements_of(&array)? } else { slices_of(array, *slice_depth)? };
+                let elements = elements_of(&array)?;
                 check_loop_variable(frame, targets, *slice_depth)?;
-                LoopIterations::Elements(targets, values)
+                match *slice_depth {
+                    0 => LoopIterations::Elements(targets, elements),
+                    depth => LoopIterations::Slices { target: &targets[0], array, depth },
+                }
             }
             LoopKind::Range { name, is_reverse, from, to, by } => {
                 let from = i64::from(self.evaluate_integer(frame, from, "lower bound of FOR loop").await?);
@@ -468,6 +472,10 @@ impl RoutineInterpreter<'_> {
                     ));
                 };
                 self.assign_row(frame, targets, row)?;
+            }
+            LoopIterations::Slices { target, array, depth } => {
+                let Some(slice) = slice_of(array, *depth, iteration)? else { return Ok(false) };
+                self.assign(frame, target, VariableValue::Scalar(slice.into()))?;
             }
             LoopIterations::Cursor(name) => {
                 let rows = Box::pin(self.fetch(name.clone(), CursorDirection::Forward(1), false)).await?;

@@ -232,7 +232,7 @@ async fn arrays_and_bytes_are_postgresqls() {
     check_states(
         &sql,
         &[
-            ("SELECT ARRAY[[1,2],[3,4]]", "0A000"),
+            ("SELECT ARRAY[[1,2],[3]]", "2202E"),
             ("SELECT decode('0g', 'hex')", "22023"),
             ("SELECT encode('\\x00'::bytea, 'rot13')", "22023"),
         ],

@@ -61,6 +61,15 @@ async fn a_numeric_result_is_a_number_that_keeps_its_value() {
 }
 
 #[tokio::test]
+async fn an_array_of_several_dimensions_is_not_written() {
+    let (node, _directory, url) = node_with_files();
+    let sql = node.connect().await;
+    for array in ["ARRAY[[1]]", "'{{1.5}}'::numeric[]", "'{{1 day}}'::interval[]"] {
+        assert_eq!(sql.fail(&format!("COPY (SELECT {array}) TO '{url}/v.parquet'")).await.0, "0A000", "{array}");
+    }
+}
+
+#[tokio::test]
 async fn columns_match_by_name_and_values_are_checked() {
     let node = ServerNode::start();
     let sql = node.connect().await;

@@ -169,6 +169,31 @@ async fn transition_tables_and_tables_without_columns_wait_for_the_finalized_upg
 }
 
 #[tokio::test]
+async fn only_plain_arrays_are_stored_before_the_finalized_upgrade() {
+    let (_directory, node) = open(&releases().join("cf528f7c/data.tar.zst"));
+    let sql = node.connect().await;
+    sql.run("CREATE TABLE grids (cells int[][])").await;
+    sql.run("INSERT INTO grids VALUES ('{1,2}')").await;
+    assert_eq!(sql.one("SELECT array_agg(cells) FROM grids").await, "{{1,2}}");
+
+    let statements = [
+        "INSERT INTO grids VALUES ('{{1},{2}}')",
+        "UPDATE grids SET cells[0] = 0 WHERE cells[1] = 1",
+        "ALTER TABLE grids ADD start int[] DEFAULT '{{0}}'",
+    ];
+    // The third run finds a cached plan.
+    for statement in statements.repeat(3) {
+        assert_eq!(sql.fail(statement).await.0, "55000", "{statement}");
+    }
+
+    finalize(&node);
+    for statement in statements {
+        sql.run(statement).await;
+    }
+    assert_eq!(sql.rows("SELECT * FROM grids ORDER BY 1").await, ["[0:2]={0,1,2}|{{0}}", "{{1},{2}}|{{0}}"]);
+}
+
+#[tokio::test]
 async fn bit_strings_and_citext_wait_for_the_finalized_upgrade() {
     let (_directory, node) = open(&releases().join("cf528f7c/data.tar.zst"));
     let sql = node.connect().await;

@@ -45,12 +45,13 @@ const TYPES: &[(&str, &[&str])] = &[
     ("bit varying(16)", &["", "1", "1111000011110000"]),
     ("bit(2)[]", &["{01,NULL,11}"]),
     ("json[]", &["{\"[1,  2]\",NULL}"]),
-    ("name[]", &["{a,NULL}"]),
+    ("name[]", &["{a,NULL}", "{{a},{b}}"]),
     ("inet[]", &["{10.1.2.3/8,NULL,::1}"]),
     ("int4range[]", &["{\"[1,2)\",empty}"]),
-    ("integer[]", &["{}", "{1,NULL,3}"]),
+    ("integer[]", &["{}", "{1,NULL,3}", "{{1,2},{NULL,4}}", "[0:1]={1,2}", "[-1:-1][1:2][1:1]={{{1},{2}}}"]),
     ("text[]", &["{a,\"with space\",\"\",NULL,\"NULL\"}"]),
-    ("double precision[]", &["{1.5,NaN}"]),
+    ("double precision[]", &["{1.5,NaN}", "{{NULL},{NULL}}"]),
+    ("numeric[]", &["{{1.50},{NaN}}"]),
 ];
 
 #[tokio::test]
@@ -105,6 +106,44 @@ async fn a_driver_takes_citext_for_a_string() {
     let names: &[&str] = &["ADA", "cy"];
     let listed = sql.client.query("SELECT name FROM users WHERE name = ANY ($1)", &[&names]).await.unwrap();
     assert_eq!(listed.len(), 1);
+
+    // As in PostgreSQL, a parameter that is declared as a string makes a text of the citext.
+    for condition in ["name = $1", "$1 IN (name, 'x')", "name BETWEEN $1 AND $1", "strpos(name, $1) = 1"] {
+        let query = format!("SELECT name FROM users WHERE {condition}");
+        let by_text = sql.client.prepare_typed(&query, &[Type::VARCHAR]).await.unwrap();
+        for (sought, count) in [("ADA", 0), ("Ada", 1), ("bo", 0), ("Bo", 1)] {
+            assert_eq!(sql.client.query(&by_text, &[&sought]).await.unwrap().len(), count, "{condition}, {sought}");
+        }
+    }
+}
+
+/// A dump has an empty search path, in which PostgreSQL would find the operators of texts.
+#[tokio::test]
+async fn definitions_name_the_schema_of_citext_where_it_is_not_searched() {
+    let node = ServerNode::start();
+    let sql = node.connect().await;
+    sql.run(
+        "CREATE EXTENSION citext;
+         CREATE TABLE users (name citext CHECK (name NOT IN ('root', 'admin')) CHECK (name BETWEEN 'a' AND 'z'));
+         CREATE INDEX partial ON users (name) WHERE strpos(name, 'x') = 0;
+         CREATE VIEW first AS SELECT min(name) FROM users WHERE name <> 'bo';
+         CREATE FUNCTION nothing() RETURNS trigger LANGUAGE plpgsql AS 'BEGIN RETURN NULL; END';
+         CREATE TRIGGER renamed AFTER UPDATE ON users FOR EACH ROW WHEN (new.name <> old.name)
+         EXECUTE FUNCTION nothing()",
+    )
+    .await;
+    let definitions = "SELECT pg_get_constraintdef(oid) FROM pg_constraint WHERE conrelid = 'public.users'::regclass
+        UNION ALL SELECT pg_get_indexdef('public.partial'::regclass) UNION ALL SELECT pg_get_viewdef('public.first')
+        UNION ALL SELECT pg_get_triggerdef(oid) FROM pg_trigger WHERE tgname = 'renamed'";
+    assert!(!sql.rows(definitions).await.concat().contains("OPERATOR"));
+
+    sql.run("SET search_path = ''").await;
+    let shown = sql.rows(definitions).await.join("\n");
+    for (part, count) in
+        [("OPERATOR(public.<>)", 3), ("OPERATOR(public.>=)", 1), ("public.strpos(", 1), ("public.min(", 1)]
+    {
+        assert_eq!(shown.matches(part).count(), count, "{part} in {shown}");
+    }
 }
 
 #[tokio::test]

@@ -45,20 +45,19 @@ pub fn stack(outer: &ListArray, rules: StackingRules) -> Result<ListArray, Array
     Ok(builder.finish()?)
 }
 
-/// The parts of one array that have its last `depth` dimensions, each as a row.
-pub fn unstack(lists: &ListArray, row: usize, depth: usize) -> Result<ListArray, ArrayError> {
-    let ArrayLayout { shape, elements } = ArrayLayout::of_row(lists, row);
+/// One of the parts of the first array that have its last `depth` dimensions; `None` after the last one.
+pub fn unstack(lists: &ListArray, depth: usize, index: usize) -> Result<Option<ListArray>, ArrayError> {
+    let ArrayLayout { shape, elements } = ArrayLayout::of_row(lists, 0);
     let count = shape.dimensions().len();
     if !(1..=count).contains(&depth) {
         return Err(ArrayError::subscript(format!("slice dimension ({depth}) is out of the valid range 0..{count}")));
     }
 
     let part = ArrayShape::try_new(&shape.dimensions()[count - depth..])?;
+    let Some(start) = elements.step_by(part.element_count()).nth(index) else { return Ok(None) };
     let mut builder = ArraysBuilder::new(&[lists.values().as_ref()]);
-    for start in elements.step_by(part.element_count()) {
-        builder.push(0, start..start + part.element_count(), &part);
-    }
-    Ok(builder.finish()?)
+    builder.push(0, start..start + part.element_count(), &part);
+    Ok(Some(builder.finish()?))
 }
 
 impl StackingRules {

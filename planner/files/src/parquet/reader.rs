@@ -170,6 +170,14 @@ impl ParquetRows {
             }
             let needs_utc = *has_utc_clock && *wanted.innermost() == SqlType::Packed(PackedType::Timetz);
             let format = if needs_utc { &FormatSettings::default() } else { &self.format };
+            // Lists of lists are JSON, unless an array takes them as its dimensions.
+            let dimensions = match (sql_type, wanted) {
+                (SqlType::Jsonb, SqlType::Array(_)) if array.data_type().is_nested() => {
+                    natural_type(&Field::new(name, array.data_type().clone(), true)).ok()
+                }
+                _ => None,
+            };
+            let sql_type = dimensions.as_ref().unwrap_or(sql_type);
             let is_json = *sql_type == SqlType::Jsonb || matches!(wanted, SqlType::Json | SqlType::Jsonb);
             let convert = |array: &ArrayRef| match is_json && array.data_type().is_nested() {
                 true => convert(name, &to_json(name, array, leaves)?, &SqlType::Jsonb, wanted, format),

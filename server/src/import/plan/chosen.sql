@@ -119,7 +119,7 @@ kept_citext AS (
     WHERE typname = 'citext' AND typtype = 'b' AND typnamespace = to_regnamespace('public')
       AND input->'takes_citext' = 'true'
 ),
--- The types that the target has or gets. Its arrays have one dimension, and their elements keep all digits.
+-- The types that the target has or gets. The elements of its arrays keep all digits.
 kept_types AS (
     SELECT oid, true AS has_arrays FROM pg_type
     WHERE typtype = 'e' OR oid IN (SELECT oid FROM own_types WHERE typtype = 'c') OR oid IN (TABLE kept_citext)

@@ -18,8 +18,6 @@ UPDATE t SET x[1] = 1;
 --> error 42804
 UPDATE t SET a[2000000000] = 1;
 --> error 54000
---! UPDATE t SET a[0] = 1;
---> error 0A000
 
 CREATE SEQUENCE q;
 UPDATE t SET (x, y) = (SELECT n, n FROM nextval('q') n);

@@ -31,8 +31,6 @@ UPDATE shelves SET facts[1]['deeper'] = '1';
 --> error 22023
 UPDATE shelves SET facts[-5] = '1';
 --> error 22023
---! UPDATE shelves SET counts[0] = 1;
---> error 0A000
 
 SELECT ('7'::jsonb)[0], ('[5, 6]'::jsonb)['1'], ('{"0": 4}'::jsonb)[0], ('[5, 6]'::jsonb)[-1], '[]'::jsonb #- '{k}';
 SELECT array_length(a, 2), array_upper(a, 1), array_lower(a, 2), array_length(a, 3), cardinality(a), array_dims(a)
@@ -41,8 +39,6 @@ SELECT generate_subscripts(ARRAY[[1, 2, 3], [4, 5, 6]], 2);
 SELECT array_fill(id * 1.5, ARRAY[id]), array_fill('x'::text, ARRAY[0]), array_fill(NULL::date, '{2}', '{1}') FROM shelves;
 SELECT array_fill(1, ARRAY[NULL]::int[]);
 --> error 22004
---! SELECT array_fill(1, ARRAY[2, 2]);
---> error 0A000
 --! SELECT percentile_disc(ARRAY[[0.5]]) WITHIN GROUP (ORDER BY id) FROM shelves;
 --> error 0A000
 SELECT jsonb_set_lax('{"k": 1}', '{k}', NULL), jsonb_set_lax('{"k": 1}', '{k}', NULL, true, 'delete_key'),

@@ -44,6 +44,12 @@ async fn statements_take_parameters_and_each_call_is_one_transaction() {
     assert_eq!((&empty.schema(), empty.try_next().await), (select.columns(), Ok(None)));
     let computed = "SELECT sum(n::bigint), avg(n), array_agg(n ORDER BY n), NULL, 'a' || 'b', ARRAY[1.50] FROM t";
     assert_eq!(row_strings(client.query(computed, &[]).await).await, ["10|2.5000000000000000|[1, 2, 3, 4]||ab|[1.50]"]);
+    let square = client.query("SELECT $1::int[]::text, '[0:1]={1,2}'::int[]", &[&vec![vec![1, 2], vec![3, 4]]]).await;
+    assert_eq!(row_strings(square).await, ["{{1,2},{3,4}}|[1, 2]"]);
+    let ragged = client.execute("SELECT $1::int[]::text", &[&vec![vec![1, 2], vec![3]]]).await;
+    assert_eq!(ragged.unwrap_err().sqlstate, "2202E");
+    let sent = async { client.query("SELECT ARRAY[[1]]", &[]).await?.try_next().await };
+    assert_eq!(sent.await.unwrap_err().sqlstate, "0A000");
     for catalog in ["pg_class", "pg_index", "pg_type", "pg_proc", "pg_constraint", "pg_stat_activity"] {
         assert_ne!(client.execute(&format!("SELECT * FROM {catalog}"), &[]).await.unwrap(), 0, "{catalog}");
     }
