@@ -21,6 +21,7 @@ pub mod ordered_sets;
 pub(crate) mod wide_sums;
 pub(crate) mod sums;
 pub mod framed;
+pub mod running;
 mod bit_strings;
 
 use std::sync::Arc;

@@ -97,6 +97,11 @@ impl FrameEdges {
         Some(Self { start, end })
     }
 
+    /// The frame from a row to the one that lies `shift` rows after it.
+    pub(crate) fn up_to(shift: isize) -> Self {
+        Self { start: FrameEdge::Rows(shift.min(0) as i128), end: FrameEdge::Rows(shift.max(0) as i128) }
+    }
+
     /// The frame of each row. `partitions` must cover all rows, in order. Neither the starts nor the ends fall.
     pub fn locate(&self, keys: &[SortColumn], partitions: &[Rows]) -> Result<Vec<Rows>> {
         let count = partitions.last().map_or(0, |last| last.end);

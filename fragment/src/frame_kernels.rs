@@ -11,9 +11,10 @@ use datafusion::logical_expr::Accumulator;
 use datafusion::physical_expr::aggregate::AggregateFunctionExpr;
 use datafusion::physical_expr::window::{StandardWindowExpr, StandardWindowFunctionExpr};
 use datafusion::physical_plan::WindowExpr;
-use meridian_hyperfunctions::FramedAggregate;
+use meridian_hyperfunctions::{FramedAggregate, RunningAggregate};
 
 use crate::frame_edges::{FrameEdges, has_time_offset};
+use crate::frameless::{Ranking, plain_call, shift_of, shift_values};
 use crate::frames::{FramedFunction, key_type_of, unfiltered_aggregate};
 use crate::window_memory::{FRAME_ROWS, GROWING_ROWS, compute_each, has_any_size};
 
@@ -31,7 +32,11 @@ pub(crate) struct StreamedFunction {
 }
 
 enum StreamKernel {
-    Vector(FramedAggregate),
+    Moving(FramedAggregate),
+    Running(Box<RunningAggregate>),
+    Ranking(Ranking),
+    /// The value that lies so many rows further on.
+    Shifting(isize),
     Accumulated(Box<FrameAccumulation>),
     /// A function that picks a row of each frame.
     Picking(Arc<dyn StandardWindowFunctionExpr>),
@@ -56,21 +61,24 @@ pub(crate) enum ReadyResults {
 }
 
 impl StreamedFunction {
-    /// `None` unless a frame has a distance of time, or all functions are moving aggregates that work on vectors.
-    pub(crate) fn all_of(functions: &[Arc<dyn WindowExpr>], input: &Schema) -> Option<Vec<Self>> {
-        let reaches_time = |function: &Arc<dyn WindowExpr>| {
-            let key_type = key_type_of(function.as_ref(), input);
-            key_type.is_some_and(|key_type| has_time_offset(function.get_window_frame(), &key_type))
-        };
-        let has_moving_start = |function: &Arc<dyn WindowExpr>| !function.get_window_frame().start_bound.is_unbounded();
-        if !functions.iter().any(reaches_time) && !functions.iter().all(has_moving_start) {
-            return None;
-        }
-
+    /// `None` unless a frame has a distance of time, or the window `can_stream` and all its functions work on vectors.
+    pub(crate) fn all_of(functions: &[Arc<dyn WindowExpr>], input: &Schema, can_stream: bool) -> Option<Vec<Self>> {
         let streamed: Vec<Self> = functions.iter().map(|function| Self::new(function, input)).collect();
-        let is_needed = streamed.iter().any(|one| one.framed.is_some() && reaches_time(&one.function));
-        let is_faster = streamed.iter().all(|one| matches!(one.framed, Some((_, StreamKernel::Vector(_)))));
+        let is_needed = streamed.iter().any(|function| function.reaches_time(input));
+        let is_faster = can_stream && streamed.iter().all(Self::works_on_vectors);
         (is_needed || is_faster).then_some(streamed)
+    }
+
+    fn reaches_time(&self, input: &Schema) -> bool {
+        let reads_frame =
+            !matches!(self.framed, None | Some((_, StreamKernel::Ranking(_) | StreamKernel::Shifting(_))));
+        let key_type = key_type_of(self.function.as_ref(), input);
+        reads_frame && key_type.is_some_and(|key_type| has_time_offset(self.function.get_window_frame(), &key_type))
+    }
+
+    fn works_on_vectors(&self) -> bool {
+        use StreamKernel::{Moving, Ranking, Running, Shifting};
+        matches!(self.framed, Some((_, Moving(_) | Running(_) | Ranking(_) | Shifting(_))))
     }
 
     fn new(function: &Arc<dyn WindowExpr>, input: &Schema) -> Self {
@@ -116,7 +124,7 @@ impl StreamedFunction {
     ) -> Result<ReadyResults> {
         let first = partitions.partition_point(|partition| partition.start < ready.start);
         let whole = &partitions[first..partitions.partition_point(|partition| partition.start < ready.end)];
-        let Some((_, kernel)) = &self.framed else {
+        let Some((_, kernel)) = &mut self.framed else {
             return compute_each(self.function.as_ref(), rows, whole, reserve_more).map(ReadyResults::Computed);
         };
 
@@ -124,7 +132,12 @@ impl StreamedFunction {
         self.last = frames[ready.len() - 1].clone();
         let mut values = self.function.evaluate_args(rows)?;
         let results = match kernel {
-            StreamKernel::Vector(aggregate) => aggregate.compute(&values[0], frames)?,
+            StreamKernel::Moving(aggregate) => aggregate.compute(&values, frames)?,
+            StreamKernel::Running(aggregate) => aggregate.advance(&values, frames)?,
+            StreamKernel::Ranking(ranking) => {
+                ranking.advance(&self.function.order_by_columns(rows)?, partitions, ready)?
+            }
+            StreamKernel::Shifting(shift) => shift_values(&values[0], *shift, partitions, ready)?,
             StreamKernel::Accumulated(_) => return Ok(ReadyResults::Arguments(values)),
             StreamKernel::Picking(function) => function.create_evaluator()?.evaluate_ranges(&values, frames)?,
             StreamKernel::OfPartition(function) => {
@@ -162,8 +175,8 @@ impl StreamedFunction {
     pub(crate) fn first_needed(&self) -> usize {
         match &self.framed {
             None => usize::MAX,
-            // One row stays, by which the accumulator knows that its partition goes on.
-            Some((_, StreamKernel::Accumulated(kernel))) if !kernel.is_moving => {
+            // One row stays, by which the state knows that its partition goes on.
+            Some((edges, StreamKernel::Accumulated(_) | StreamKernel::Running(_))) if !edges.has_moving_start() => {
                 self.last.start.max(self.last.end.saturating_sub(1))
             }
             Some(_) => self.last.start,
@@ -175,8 +188,10 @@ impl StreamedFunction {
         let shifted = |rows: &Rows| rows.start.saturating_sub(count)..rows.end.saturating_sub(count);
         self.last = shifted(&self.last);
         self.frames = Vec::new();
-        if let Some((_, StreamKernel::Accumulated(kernel))) = &mut self.framed {
-            kernel.held = shifted(&kernel.held);
+        match &mut self.framed {
+            Some((_, StreamKernel::Accumulated(kernel))) => kernel.held = shifted(&kernel.held),
+            Some((_, StreamKernel::Running(aggregate))) => aggregate.shift(count),
+            _ => {}
         }
     }
 
@@ -191,10 +206,19 @@ impl StreamedFunction {
 
 impl StreamKernel {
     fn find(function: &dyn WindowExpr, input: &Schema) -> Option<(FrameEdges, Self)> {
-        if let Some(FramedFunction { aggregate, edges }) = FramedFunction::of(function, input)
-            && edges.has_moving_start()
-        {
-            return Some((edges, Self::Vector(aggregate)));
+        if let Some(FramedFunction { aggregate, edges }) = FramedFunction::of(function, input) {
+            if edges.has_moving_start() {
+                return Some((edges, Self::Moving(aggregate)));
+            }
+            return Some((edges, Self::Running(Box::new(RunningAggregate::new(aggregate)))));
+        }
+
+        let call = plain_call(function, input);
+        if let Some(ranking) = call.and_then(Ranking::of) {
+            return Some((FrameEdges::up_to(0), Self::Ranking(ranking)));
+        }
+        if let Some(shift) = call.and_then(shift_of) {
+            return Some((FrameEdges::up_to(shift), Self::Shifting(shift)));
         }
 
         let edges = FrameEdges::of(function.get_window_frame(), key_type_of(function, input).as_ref())?;

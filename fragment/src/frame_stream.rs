@@ -93,14 +93,14 @@ impl FrameStream {
         self.results.clear();
     }
 
-    /// Reads more rows than are held, so that a long frame is not copied and searched again for each batch.
+    /// Reads as many rows as are held, so that a long frame is not copied and searched again for each batch.
     async fn read(&mut self, mut input: SendableRecordBatchStream) -> Result<()> {
         let mut batches = vec![self.rows.clone()];
         let mut count = 0;
         self.held_bytes = batch_bytes(&self.rows);
 
         self.input = loop {
-            if count > self.rows.num_rows() {
+            if count >= self.rows.num_rows().max(1) {
                 break StreamInput::Open(input);
             }
             match input.next().await {

@@ -23,9 +23,8 @@ impl FramedFunction {
     /// `None` if the function must be computed row by row.
     pub(crate) fn of(function: &dyn WindowExpr, input: &Schema) -> Option<Self> {
         let call = plain_aggregate(function)?;
-        let [argument] = <[_; 1]>::try_from(call.expressions()).ok()?;
-        let argument_type = argument.data_type(input).ok()?;
-        let aggregate = FramedAggregate::find(call.fun().name(), &argument_type, call.field().data_type())?;
+        let types = call.expressions().iter().map(|argument| argument.data_type(input)).collect::<Result<Vec<_>>>();
+        let aggregate = FramedAggregate::find(call.fun().name(), &types.ok()?, call.field().data_type())?;
         if call.is_distinct() {
             return None;
         }
@@ -42,7 +41,7 @@ impl FramedFunction {
         partitions: &[Range<usize>],
     ) -> Result<ArrayRef> {
         let frames = self.edges.locate(&function.order_by_columns(rows)?, partitions)?;
-        self.aggregate.compute(&function.evaluate_args(rows)?[0], &frames)
+        self.aggregate.compute(&function.evaluate_args(rows)?, &frames)
     }
 }
 

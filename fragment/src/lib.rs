@@ -41,6 +41,7 @@ pub mod gap_fill;
 mod functions;
 mod frame_edges;
 mod frames;
+mod frameless;
 mod window_memory;
 mod frame_kernels;
 mod frame_stream;

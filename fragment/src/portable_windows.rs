@@ -2,12 +2,12 @@
 //! a window function, or for a function that the optimizer has reversed. A shard would compute such a window wrongly.
 
 use arrow::datatypes::Schema;
-use datafusion::physical_expr::window::{SlidingAggregateWindowExpr, StandardWindowExpr};
-use datafusion::physical_plan::windows::{BoundedWindowAggExec, WindowAggExec, WindowUDFExpr, create_udwf_window_expr};
+use datafusion::physical_expr::window::SlidingAggregateWindowExpr;
+use datafusion::physical_plan::windows::{BoundedWindowAggExec, WindowAggExec};
 use datafusion::physical_plan::{ExecutionPlan, InputOrderMode, WindowExpr};
 
+use crate::frameless::plain_call;
 use crate::frames::plain_aggregate;
-use crate::functions::is_known_window;
 use crate::window_memory::growing_aggregate;
 
 /// Whether the operator is a window over sorted rows, with functions that reach a shard as they are.
@@ -28,16 +28,9 @@ pub(crate) fn is_portable_window(node: &dyn ExecutionPlan) -> bool {
     })
 }
 
-/// Builds the function again from the parts that travel. The other parts are private, so the two are compared as
-/// strings.
 fn is_portable(function: &dyn WindowExpr, input: &Schema) -> bool {
-    if let Some(standard) = function.as_any().downcast_ref::<StandardWindowExpr>() {
-        let Some(call) = standard.get_standard_func_expr().as_any().downcast_ref::<WindowUDFExpr>() else {
-            return false;
-        };
-        let rebuilt = create_udwf_window_expr(call.fun(), call.args(), input, function.name().to_owned(), false);
-        return is_known_window(call.fun())
-            && rebuilt.is_ok_and(|rebuilt| format!("{rebuilt:?}") == format!("{call:?}"));
+    if plain_call(function, input).is_some() {
+        return true;
     }
     plain_aggregate(function).is_some_and(|aggregate| !aggregate.is_reversed()) && growing_aggregate(function).is_none()
 }

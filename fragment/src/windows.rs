@@ -1,9 +1,8 @@
 //! Runs windows within the memory of statements. DataFusion's operators for them reserve none.
 //!
-//! The common moving aggregates, and all frames with a distance of time, are a [`FrameStream`]. A window that needs whole
-//! partitions holds one of them at a time. So do running aggregates and the functions without a frame while their
-//! partitions are short, since DataFusion computes a stream value by value. Any other window is DataFusion's, and
-//! reserves what the allocator has charged to it.
+//! The common functions, and all frames with a distance of time, are a [`FrameStream`]. A window that needs whole
+//! partitions holds one of them at a time. Any other window is DataFusion's, which computes value by value, and reserves
+//! what the allocator has charged to it.
 
 use std::fmt;
 use std::sync::Arc;
@@ -12,12 +11,11 @@ use std::task::{Poll, ready};
 use arrow::array::{Array, ArrayData, RecordBatch};
 use arrow::compute::concat_batches;
 use arrow::datatypes::SchemaRef;
+use datafusion::common::Result;
 use datafusion::common::tree_node::TreeNodeRecursion;
 use datafusion::common::utils::evaluate_partition_ranges;
-use datafusion::common::{Result, internal_datafusion_err};
-use datafusion::execution::memory_pool::{MemoryConsumer, MemoryLimit, MemoryReservation};
+use datafusion::execution::memory_pool::{MemoryConsumer, MemoryReservation};
 use datafusion::execution::{SendableRecordBatchStream, TaskContext};
-use datafusion::physical_expr::window::StandardWindowExpr;
 use datafusion::physical_expr::{PhysicalExpr, PhysicalSortExpr};
 use datafusion::physical_plan::metrics::{BaselineMetrics, ExecutionPlanMetricsSet, MetricsSet};
 use datafusion::physical_plan::stream::RecordBatchStreamAdapter;
@@ -29,7 +27,6 @@ use datafusion::physical_plan::{
 use futures::stream::{self, BoxStream};
 use futures::{Stream, StreamExt, TryStreamExt};
 use meridian_proto::rows::batch_bytes;
-use parking_lot::Mutex;
 
 use crate::frame_kernels::StreamedFunction;
 use crate::frame_stream::FrameStream;
@@ -37,14 +34,6 @@ use crate::frames::FramedFunction;
 use crate::operator_methods;
 use crate::window_memory::{FRAME_ROWS, GROWING_ROWS, UNRESERVED_BYTES, compute_each, growing_aggregate, reserve};
 use meridian_account::{MemoryAccount, charged};
-
-/// Most memory for a partition that is taken whole although it could be streamed. 64 MiB are 600,000 rows of three
-/// numbers, which take some tens of milliseconds without a pause.
-const WHOLE_BYTES_MAX: usize = 64 << 20;
-/// Such a partition takes at most 1 / this part of the pool. The sort below it needs the rest.
-const WHOLE_PART: usize = 8;
-/// Memory for one result of a window function, with its frame.
-const RESULT_BYTES: usize = 32;
 
 /// Ratio of a window's memory to its next batch. DataFusion copies all rows of the frame for each batch, so with
 /// batches of one size a long frame would take quadratic time.
@@ -71,8 +60,6 @@ pub(crate) fn by_series(operator: Arc<dyn ExecutionPlan>) -> Arc<dyn ExecutionPl
 struct CountedExec {
     operator: Arc<dyn ExecutionPlan>,
     part: CountedPart,
-    /// Whether the window has met a partition that is too long to be held.
-    must_stream: bool,
     metrics: ExecutionPlanMetricsSet,
 }
 
@@ -81,8 +68,6 @@ enum CountedPart {
     Window,
     /// A window of a fragment.
     Series,
-    /// The input of a window, of which the first partitions were taken already.
-    Rest(Arc<Rest>),
     /// The input of a window with a moving frame, which works under the statement's account.
     Input(Option<MemoryAccount>, InputBatches),
 }
@@ -96,17 +81,9 @@ enum InputBatches {
     Growing(MemoryAccount),
 }
 
-struct Rest(Mutex<Option<BoxStream<'static, Result<RecordBatch>>>>);
-
-impl fmt::Debug for Rest {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str("Rest")
-    }
-}
-
 impl CountedExec {
     fn of(operator: Arc<dyn ExecutionPlan>, part: CountedPart) -> Arc<dyn ExecutionPlan> {
-        Arc::new(Self { operator, part, must_stream: false, metrics: ExecutionPlanMetricsSet::new() })
+        Arc::new(Self { operator, part, metrics: ExecutionPlanMetricsSet::new() })
     }
 
     fn rows(&self, partition: usize, context: Arc<TaskContext>) -> Result<BoxStream<'static, Result<RecordBatch>>> {
@@ -120,13 +97,11 @@ impl CountedExec {
             };
             return Ok(stream::poll_fn(move |task| charged(statement.as_ref(), || rows.poll_next_unpin(task))).boxed());
         }
-        if let CountedPart::Rest(rest) = &self.part {
-            let rows = rest.0.lock().take();
-            return rows.ok_or_else(|| internal_datafusion_err!("the rest of a window was executed twice"));
-        }
+
         let memory = MemoryConsumer::new("window").register(context.memory_pool());
+        let bounded = self.operator.downcast_ref::<BoundedWindowAggExec>();
         if let Some((input, keys, functions)) = sorted_window(self.operator.as_ref())?
-            && let Some(functions) = StreamedFunction::all_of(functions, &input.schema())
+            && let Some(functions) = StreamedFunction::all_of(functions, &input.schema(), bounded.is_some())
         {
             let input = input.execute(partition, context)?;
             return Ok(FrameStream::new(input, keys, functions, self.schema(), memory).into_rows());
@@ -136,16 +111,6 @@ impl CountedExec {
             let (input, keys) = (window.input().execute(partition, context)?, window.partition_by_sort_keys()?);
             let functions = PartitionFunction::all_of(window.window_expr(), window.input());
             return Ok(Partitions::new(input, keys, functions, self, memory).into_rows());
-        }
-
-        let bounded = self.operator.downcast_ref::<BoundedWindowAggExec>();
-        if let Some(window) = bounded
-            && let Some(functions) = self.functions_for_whole_partitions(window)
-        {
-            let input = window.input().execute(partition, Arc::clone(&context))?;
-            let whole = Partitions::new(input, window.partition_by_sort_keys()?, functions, self, memory);
-            let streaming = StreamingWindow { window: Arc::clone(&self.operator), part: self.part.clone(), context };
-            return Ok(Partitions { streaming: Some(streaming), ..whole }.into_rows());
         }
 
         let is_of_series = matches!(self.part, CountedPart::Series);
@@ -162,20 +127,6 @@ impl CountedExec {
         let window = Arc::clone(&self.operator)
             .replace_children(inputs, ReplaceChildrenOptions::new(ChildrenPropertiesMode::Keep))?;
         Ok(moving_frames(window.execute(partition, context)?, account, memory))
-    }
-
-    /// The functions of a window that could stream, if all of them are faster over whole partitions.
-    fn functions_for_whole_partitions(&self, window: &BoundedWindowAggExec) -> Option<Vec<PartitionFunction>> {
-        // Unsorted rows may have no end, and a LIMIT or a cursor may need only their first results.
-        let is_ordered = |function: &Arc<dyn WindowExpr>| !function.order_by().is_empty();
-        let is_finite = matches!(self.part, CountedPart::Series) || window.window_expr().iter().any(is_ordered);
-        if !is_finite || self.must_stream || window.input_order_mode != InputOrderMode::Sorted {
-            return None;
-        }
-
-        let functions = PartitionFunction::all_of(window.window_expr(), window.input());
-        let is_faster = |function: &PartitionFunction| function.framed.is_some() || has_no_frame(&function.general);
-        functions.iter().all(is_faster).then_some(functions)
     }
 }
 
@@ -250,11 +201,6 @@ fn hand_up(account: &MemoryAccount, column: &ArrayData) {
     column.child_data().iter().for_each(|child| hand_up(account, child));
 }
 
-fn has_no_frame(function: &Arc<dyn WindowExpr>) -> bool {
-    let Some(standard) = function.as_any().downcast_ref::<StandardWindowExpr>() else { return false };
-    standard.get_standard_func_expr().create_evaluator().is_ok_and(|evaluator| !evaluator.uses_window_frame())
-}
-
 /// Cuts a batch into slices of at most `rows_max` rows.
 pub(crate) fn split_batch(batch: RecordBatch, rows_max: usize) -> impl Stream<Item = Result<RecordBatch>> {
     let count = batch.num_rows();
@@ -270,18 +216,7 @@ struct Partitions {
     /// Rows of the last partition, which the next batch may continue.
     open: Vec<RecordBatch>,
     open_bytes: usize,
-    open_rows: usize,
     memory: MemoryReservation,
-    /// DataFusion's operator, if it can take over at a long partition without holding that.
-    streaming: Option<StreamingWindow>,
-    /// The results of that operator, once it has taken over.
-    streamed: Option<BoxStream<'static, Result<RecordBatch>>>,
-}
-
-struct StreamingWindow {
-    window: Arc<dyn ExecutionPlan>,
-    part: CountedPart,
-    context: Arc<TaskContext>,
 }
 
 struct PartitionFunction {
@@ -315,10 +250,7 @@ impl Partitions {
             schema: window.schema(),
             open: Vec::new(),
             open_bytes: 0,
-            open_rows: 0,
             memory,
-            streaming: None,
-            streamed: None,
         }
     }
 
@@ -327,43 +259,10 @@ impl Partitions {
         stream::try_unfold(self, next).boxed()
     }
 
-    /// Lets the streaming operator compute the open rows and all later ones.
-    fn hand_over(&mut self, streaming: StreamingWindow) -> Result<BoxStream<'static, Result<RecordBatch>>> {
-        let StreamingWindow { window, part, context } = streaming;
-        let later = std::mem::replace(&mut self.input, stream::empty().boxed());
-        let rest = stream::iter(std::mem::take(&mut self.open)).map(Ok).chain(later);
-        let rest = CountedPart::Rest(Arc::new(Rest(Mutex::new(Some(rest.boxed())))));
-        self.memory.free();
-
-        let inputs = window.children().into_iter().map(|input| CountedExec::of(Arc::clone(input), rest.clone()));
-        let inputs = inputs.collect();
-        let operator = window.replace_children(inputs, ReplaceChildrenOptions::new(ChildrenPropertiesMode::Keep))?;
-        CountedExec { operator, part, must_stream: true, metrics: ExecutionPlanMetricsSet::new() }.rows(0, context)
-    }
-
     async fn next(&mut self) -> Result<Option<RecordBatch>> {
         loop {
-            if let Some(results) = &mut self.streamed {
-                return results.try_next().await;
-            }
-            if !self.reserve_open()?
-                && let Some(streaming) = self.streaming.take()
-            {
-                self.streamed = Some(self.hand_over(streaming)?);
-                continue;
-            }
-
-            let batch = match self.input.try_next().await {
-                Ok(Some(batch)) => batch,
-                Ok(None) => return self.compute(),
-                Err(error) => {
-                    // A LIMIT may be content with the results of the rows before the error.
-                    let Some(streaming) = self.streaming.take() else { return Err(error) };
-                    self.input = stream::iter([Err(error)]).boxed();
-                    self.streamed = Some(self.hand_over(streaming)?);
-                    continue;
-                }
-            };
+            reserve(&self.memory, self.open_bytes)?;
+            let Some(batch) = self.input.try_next().await? else { return self.compute() };
             let Some(start) = self.start_of_last(&batch)? else {
                 self.keep(batch);
                 continue;
@@ -379,30 +278,8 @@ impl Partitions {
     fn keep(&mut self, rows: RecordBatch) {
         if rows.num_rows() > 0 {
             self.open_bytes += batch_bytes(&rows);
-            self.open_rows += rows.num_rows();
             self.open.push(rows);
         }
-    }
-
-    /// Reserves memory for the open rows. False if they had better be streamed.
-    fn reserve_open(&self) -> Result<bool> {
-        let Some(streaming) = &self.streaming else {
-            reserve(&self.memory, self.open_bytes)?;
-            return Ok(true);
-        };
-
-        let bytes_max = match streaming.context.memory_pool().memory_limit() {
-            MemoryLimit::Finite(bytes) => (bytes / WHOLE_PART).clamp(UNRESERVED_BYTES, WHOLE_BYTES_MAX),
-            MemoryLimit::Infinite | MemoryLimit::Unknown => WHOLE_BYTES_MAX,
-        };
-        let bytes = 2 * self.open_bytes + self.open_rows * self.functions.len() * RESULT_BYTES;
-        Ok(bytes <= bytes_max && reserve(&self.memory, bytes).is_ok())
-    }
-
-    /// Reserves memory for a step of the computation. A window that could stream has reserved it in advance, but for
-    /// one batch, and so must not fail now.
-    fn reserve_step(&self, bytes: usize) -> Result<()> {
-        if self.streaming.is_some() { Ok(()) } else { reserve(&self.memory, bytes) }
     }
 
     /// The row at which the batch's last partition begins; `None` if that partition is the open one.
@@ -427,28 +304,27 @@ impl Partitions {
     fn compute(&mut self) -> Result<Option<RecordBatch>> {
         let batches = std::mem::take(&mut self.open);
         let mut bytes = std::mem::take(&mut self.open_bytes);
-        self.open_rows = 0;
         let Some(first) = batches.first() else { return Ok(None) };
-        self.reserve_step(2 * bytes)?;
+        reserve(&self.memory, 2 * bytes)?;
         let rows = concat_batches(first.schema_ref(), &batches)?;
         drop(batches);
 
         let partitions = self.ranges(&rows)?;
         let mut columns = rows.columns().to_vec();
         for (function, field) in self.functions.iter().zip(&self.schema.fields()[rows.num_columns()..]) {
-            self.reserve_step(bytes + rows.num_rows() * field.data_type().primitive_width().unwrap_or(8))?;
+            reserve(&self.memory, bytes + rows.num_rows() * field.data_type().primitive_width().unwrap_or(8))?;
             let general = function.general.as_ref();
             let results = match &function.framed {
                 Some(framed) => framed.compute(general, &rows, &partitions)?,
-                None => {
-                    compute_each(general, &rows, &partitions, &|more| self.reserve_step(bytes.saturating_add(more)))?
-                }
+                None => compute_each(general, &rows, &partitions, &|more| {
+                    reserve(&self.memory, bytes.saturating_add(more))
+                })?,
             };
             bytes += results.to_data().get_slice_memory_size()?;
             columns.push(results);
         }
 
-        self.reserve_step(bytes)?;
+        reserve(&self.memory, bytes)?;
         Ok(Some(RecordBatch::try_new(Arc::clone(&self.schema), columns)?))
     }
 }

@@ -12,6 +12,7 @@ pub mod rows;
 pub use meridian_builtins::aggregate::decimal_sums::SUMMED_DIGITS_MAX;
 pub use meridian_builtins::aggregate::framed::FramedAggregate;
 pub use meridian_builtins::aggregate::moving::over_moving_frame;
+pub use meridian_builtins::aggregate::running::RunningAggregate;
 pub use meridian_builtins::array::bounded;
 pub use meridian_builtins::formatting::finest_unit_of_template;
 pub use meridian_builtins::number::{arithmetic, decimals, numerics};

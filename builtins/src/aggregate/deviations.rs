@@ -140,6 +140,8 @@ impl VarianceMoments {
 }
 
 impl FrameSummary for VarianceMoments {
+    type Value = f64;
+
     fn add(&mut self, value: f64) -> Result<()> {
         VarianceMoments::add(self, value)
     }

@@ -13,21 +13,24 @@ pub(crate) const LANES: usize = 8;
 
 /// The state of an aggregate of doubles. The default is that of no value.
 pub(crate) trait FrameSummary: Copy + Debug + Default {
-    fn add(&mut self, value: f64) -> Result<()>;
+    /// The arguments of one row.
+    type Value: Copy + Debug;
+
+    fn add(&mut self, value: Self::Value) -> Result<()>;
 
     fn merge(&mut self, later: Self) -> Result<()>;
 
     /// The summaries of [`LANES`] frames of equal length, which begin at the first values, and of which the last ends
     /// with `values`. They have the digits that [`Self::add`] gives. `None` if only that can find them.
-    fn of_lanes(values: &[f64]) -> Option<[Self; LANES]>;
+    fn of_lanes(values: &[Self::Value]) -> Option<[Self; LANES]>;
 }
 
 /// A queue of two stacks, so that each value of a long frame is added only twice.
 #[derive(Debug)]
-pub(crate) struct FrameQueue<S> {
+pub(crate) struct FrameQueue<S: FrameSummary> {
     /// For each older value, the oldest last, the summary from that value to the start of `newer`.
     older: Vec<S>,
-    newer: VecDeque<f64>,
+    newer: VecDeque<S::Value>,
     /// The summary of the first `summarized` values of `newer`.
     summary: S,
     summarized: usize,
@@ -38,7 +41,7 @@ impl<S: FrameSummary> FrameQueue<S> {
         Self { older: Vec::new(), newer: VecDeque::new(), summary: S::default(), summarized: 0 }
     }
 
-    pub(crate) fn push(&mut self, values: impl IntoIterator<Item = f64>) {
+    pub(crate) fn push(&mut self, values: impl IntoIterator<Item = S::Value>) {
         self.newer.extend(values);
     }
 
@@ -76,6 +79,6 @@ impl<S: FrameSummary> FrameQueue<S> {
     }
 
     pub(crate) fn heap_bytes(&self) -> usize {
-        self.older.capacity() * size_of::<S>() + self.newer.capacity() * size_of::<f64>()
+        self.older.capacity() * size_of::<S>() + self.newer.capacity() * size_of::<S::Value>()
     }
 }

@@ -4,9 +4,11 @@ use std::collections::VecDeque;
 use std::ops::Range;
 use std::sync::Arc;
 
-use arrow::array::{Array, ArrayRef, AsArray, Decimal128Array, Float64Array, Int64Array, UInt64Array, make_comparator};
+use arrow::array::{
+    Array, ArrayRef, AsArray, BooleanArray, Decimal128Array, Float64Array, Int64Array, UInt64Array, make_comparator,
+};
 use arrow::buffer::NullBuffer;
-use arrow::compute::{SortOptions, filter, is_not_null, take};
+use arrow::compute::{SortOptions, filter, take};
 use arrow::datatypes::{DECIMAL128_MAX_PRECISION, DataType, Decimal128Type, Float64Type, Int64Type};
 use datafusion::common::Result;
 
@@ -14,32 +16,42 @@ use super::averages::averages;
 use super::deviations::{DeviationKind, VarianceMoments};
 use super::frame_queue::{FrameQueue, FrameSummary, LANES, SHORT_FRAME_ROWS};
 use super::moving::FloatTotal;
+use super::pairs::{PairMoments, PairStatistic};
 use super::wide_sums::wide_type;
 
 type Frame = Range<usize>;
 
-/// An aggregate of one argument that ignores NULL.
+/// An aggregate that ignores the rows in which an argument is NULL.
 #[derive(Clone, Debug)]
 pub struct FramedAggregate {
-    kernel: FramedKernel,
-    result_type: DataType,
+    pub(super) kernel: FramedKernel,
+    pub(super) result_type: DataType,
 }
 
 #[derive(Clone, Copy, Debug)]
-enum FramedKernel {
+pub(super) enum FramedKernel {
     Count,
     IntegerSum,
     DecimalSum,
     DecimalAverage { scale: i8 },
     FloatSum { is_average: bool },
     Deviation(DeviationKind),
+    Pairs(PairStatistic),
     Extreme { is_greatest: bool },
 }
 
 impl FramedAggregate {
     /// The built-in aggregate of this name; `None` if it has no such form for these types.
     #[must_use]
-    pub fn find(name: &str, argument: &DataType, result: &DataType) -> Option<Self> {
+    pub fn find(name: &str, arguments: &[DataType], result: &DataType) -> Option<Self> {
+        if let [DataType::Float64, DataType::Float64] = arguments {
+            return Some(Self {
+                kernel: FramedKernel::Pairs(PairStatistic::named(name)?),
+                result_type: result.clone(),
+            });
+        }
+
+        let [argument] = arguments else { return None };
         let is_narrow = wide_type(argument).is_none();
         let is_ordered = argument.is_primitive() && !matches!(argument, DataType::Interval(_));
         let kernel = match (name, argument) {
@@ -58,18 +70,21 @@ impl FramedAggregate {
     }
 
     /// One result for each frame. Neither the starts nor the ends of the frames may fall.
-    pub fn compute(&self, values: &ArrayRef, frames: &[Frame]) -> Result<ArrayRef> {
+    pub fn compute(&self, arguments: &[ArrayRef], frames: &[Frame]) -> Result<ArrayRef> {
         debug_assert!(frames.is_sorted_by(|one, next| one.start <= next.start && one.end <= next.end));
-        let Some(nulls) = values.logical_nulls().filter(|nulls| nulls.null_count() > 0) else {
-            return self.compute_without_nulls(values, frames);
+        let Some(nulls) = nulls_of_arguments(arguments) else {
+            return self.compute_without_nulls(arguments, frames);
         };
 
         let present = running_totals(nulls.iter().map(usize::from), usize::wrapping_add);
         let frames: Vec<Frame> = frames.iter().map(|frame| present[frame.start]..present[frame.end]).collect();
-        self.compute_without_nulls(&filter(values, &is_not_null(values)?)?, &frames)
+        let is_present = BooleanArray::new(nulls.into_inner(), None);
+        let arguments = arguments.iter().map(|values| filter(values, &is_present)).collect::<Result<Vec<_>, _>>()?;
+        self.compute_without_nulls(&arguments, &frames)
     }
 
-    fn compute_without_nulls(&self, values: &ArrayRef, frames: &[Frame]) -> Result<ArrayRef> {
+    fn compute_without_nulls(&self, arguments: &[ArrayRef], frames: &[Frame]) -> Result<ArrayRef> {
+        let values = &arguments[0];
         match self.kernel {
             FramedKernel::Count => {
                 Ok(Arc::new(Int64Array::from_iter_values(frames.iter().map(|frame| frame.len() as i64))))
@@ -84,12 +99,28 @@ impl FramedAggregate {
                 averages(&[Arc::new(counts), Arc::new(sums)])
             }
             FramedKernel::FloatSum { is_average } => {
-                summarize(values, frames, |total: FloatTotal| total.result(is_average))
+                summarize_floats(values, frames, |total: FloatTotal| total.result(is_average))
             }
-            FramedKernel::Deviation(kind) => summarize(values, frames, |moments: VarianceMoments| kind.of(moments)),
+            FramedKernel::Deviation(kind) => {
+                summarize_floats(values, frames, |moments: VarianceMoments| kind.of(moments))
+            }
+            FramedKernel::Pairs(statistic) => {
+                let [ys, xs] = [0, 1].map(|at| arguments[at].as_primitive::<Float64Type>().values().iter().copied());
+                let pairs: Vec<(f64, f64)> = ys.zip(xs).collect();
+                let mut moments = Vec::with_capacity(frames.len());
+                summarize(&pairs, frames, |of_frame: PairMoments| moments.push(of_frame))?;
+                Ok(statistic.compute_column(&moments))
+            }
             FramedKernel::Extreme { is_greatest } => find_extremes(values, frames, is_greatest),
         }
     }
+}
+
+/// The rows in which any argument is NULL; `None` if there are none.
+pub(super) fn nulls_of_arguments(arguments: &[ArrayRef]) -> Option<NullBuffer> {
+    let nulls =
+        arguments.iter().fold(None, |all, values| NullBuffer::union(all.as_ref(), values.logical_nulls().as_ref()));
+    nulls.filter(|nulls| nulls.null_count() > 0)
 }
 
 /// The total before each value, and that of all. A total may wrap around, since only differences are used.
@@ -119,20 +150,26 @@ fn sum_decimals(values: &ArrayRef, frames: &[Frame]) -> Decimal128Array {
     Decimal128Array::new(sums.collect(), Some(nulls_of_empty(frames)))
 }
 
-fn summarize<S: FrameSummary>(
+fn summarize_floats<S: FrameSummary<Value = f64>>(
     values: &ArrayRef,
     frames: &[Frame],
     finish: impl Fn(S) -> Option<f64>,
 ) -> Result<ArrayRef> {
     let values: &[f64] = values.as_primitive::<Float64Type>().values();
     let mut results = Float64Array::builder(frames.len());
+    summarize(values, frames, |summary: S| results.append_option(finish(summary)))?;
+    Ok(Arc::new(results.finish()))
+}
+
+/// Hands the summary of each frame to `emit`.
+fn summarize<S: FrameSummary>(values: &[S::Value], frames: &[Frame], mut emit: impl FnMut(S)) -> Result<()> {
     let mut queue = FrameQueue::<S>::new();
     let mut queued = 0..0;
 
     let mut rest = frames;
     while let Some(frame) = rest.first() {
         if let Some(summaries) = span_of_lanes(rest).and_then(|span| S::of_lanes(&values[span])) {
-            results.extend(summaries.map(&finish));
+            summaries.into_iter().for_each(&mut emit);
             rest = &rest[LANES..];
             continue;
         }
@@ -140,10 +177,10 @@ fn summarize<S: FrameSummary>(
         queue.pop(frame.start.min(queued.end) - queued.start)?;
         queue.push(values[frame.start.max(queued.end)..frame.end].iter().copied());
         queued = frame.clone();
-        results.append_option(finish(queue.summarize()?));
+        emit(queue.summarize()?);
         rest = &rest[1..];
     }
-    Ok(Arc::new(results.finish()))
+    Ok(())
 }
 
 /// The values of the first [`LANES`] frames, if these are short and each is the one before it, moved by one value.

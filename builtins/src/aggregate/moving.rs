@@ -28,6 +28,8 @@ impl FloatTotal {
 }
 
 impl FrameSummary for FloatTotal {
+    type Value = f64;
+
     fn add(&mut self, value: f64) -> Result<()> {
         self.merge(Self { count: 1, sum: value })
     }

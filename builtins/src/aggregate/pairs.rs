@@ -17,6 +17,7 @@ use datafusion::logical_expr::{
 use meridian_types::nan::CanonicalNan;
 
 use super::deviations::overflow;
+use super::frame_queue::{FrameSummary, LANES};
 use crate::failures::no_such_function;
 
 const STATISTICS: [(&str, PairStatistic); 12] = [
@@ -45,7 +46,7 @@ struct PairAggregate {
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
-enum PairStatistic {
+pub(super) enum PairStatistic {
     Correlation,
     PopulationCovariance,
     SampleCovariance,
@@ -62,7 +63,7 @@ enum PairStatistic {
 
 /// The state after some pairs. Squares and products are those of the distances from the means.
 #[derive(Clone, Copy, Debug, Default)]
-struct PairMoments {
+pub(super) struct PairMoments {
     count: f64,
     sum_x: f64,
     sum_y: f64,
@@ -80,6 +81,10 @@ pub(crate) fn functions() -> Vec<Arc<AggregateUDF>> {
 }
 
 impl PairStatistic {
+    pub(super) fn named(name: &str) -> Option<Self> {
+        STATISTICS.into_iter().find(|(known, _)| *known == name).map(|(_, statistic)| statistic)
+    }
+
     fn compute(self, moments: PairMoments) -> Option<f64> {
         let PairMoments { count, sum_x, sum_y, squares_x, squares_y, products } = moments;
         let result = match self {
@@ -112,7 +117,7 @@ impl PairStatistic {
         }
     }
 
-    fn compute_column(self, groups: &[PairMoments]) -> ArrayRef {
+    pub(super) fn compute_column(self, groups: &[PairMoments]) -> ArrayRef {
         if self == Self::Count {
             return Arc::new(Int64Array::from_iter_values(groups.iter().map(|moments| moments.count as i64)));
         }
@@ -178,6 +183,40 @@ impl PairMoments {
 
         *self = whole;
         Ok(())
+    }
+}
+
+impl FrameSummary for PairMoments {
+    type Value = (f64, f64);
+
+    fn add(&mut self, pair: (f64, f64)) -> Result<()> {
+        PairMoments::add(self, pair)
+    }
+
+    fn merge(&mut self, later: Self) -> Result<()> {
+        PairMoments::merge(self, later)
+    }
+
+    fn of_lanes(pairs: &[(f64, f64)]) -> Option<[Self; LANES]> {
+        let mut lanes = pairs.first_chunk::<LANES>()?.map(Self::of_pair);
+        let mut count: f64 = 1.0;
+        for step in pairs.windows(LANES).skip(1) {
+            let weight = 1.0 / ((count + 1.0) * count);
+            count += 1.0;
+            for (lane, (y, x)) in lanes.iter_mut().zip(step) {
+                lane.count = count;
+                lane.sum_x += x;
+                lane.sum_y += y;
+                let distance_x = x * count - lane.sum_x;
+                let distance_y = y * count - lane.sum_y;
+                lane.squares_x += distance_x * distance_x * weight;
+                lane.squares_y += distance_y * distance_y * weight;
+                lane.products += distance_x * distance_y * weight;
+            }
+        }
+
+        // Only single steps tell an overflow from an infinite value.
+        lanes.iter().flat_map(|lane| lane.parts()).all(f64::is_finite).then_some(lanes)
     }
 }
 
