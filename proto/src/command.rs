@@ -243,6 +243,7 @@ impl MetaCommand {
             _ if self.restores_chosen_slots() || self.has_collations() => ClusterVersion::THIRD,
             _ if self.copied_objects().iter().any(has_collations_or_column_grants) => ClusterVersion::THIRD,
             _ if self.has_transition_tables() || self.has_table_without_columns() => ClusterVersion::THIRD,
+            _ if self.has_key_options() => ClusterVersion::THIRD,
             _ if self.type_version() == ClusterVersion::THIRD => ClusterVersion::THIRD,
             Self::PendingDdl { step: PendingDdlStep::Transfer(step), .. } if step.restores_lost_chunks() => {
                 ClusterVersion::THIRD
@@ -323,6 +324,24 @@ impl MetaCommand {
     fn has_table_without_columns(&self) -> bool {
         let is_copied = |copied: &CatalogObject| matches!(copied, CatalogObject::Table(table) if table.schema.columns.iter().any(Column::is_filler));
         self.columns().any(Column::is_filler) || self.copied_objects().iter().any(is_copied)
+    }
+
+    fn has_key_options(&self) -> bool {
+        let has_some = |constraints: &[Constraint]| {
+            let mut keys = constraints.iter().filter_map(Constraint::key);
+            keys.any(|key| !key.options.is_empty() || !key.included.is_empty())
+        };
+        let is_copied =
+            |copied: &CatalogObject| matches!(copied, CatalogObject::Table(table) if has_some(&table.constraints));
+
+        match self {
+            Self::CreateTable(create) => has_some(&create.constraints),
+            Self::AlterTable { table, .. } => has_some(&table.constraints),
+            Self::PendingDdl { step: PendingDdlStep::Transfer(TransferStep::AddTables(tables)), .. } => {
+                tables.iter().any(|table| has_some(&table.constraints))
+            }
+            _ => self.copied_objects().iter().any(is_copied),
+        }
     }
 
     /// The columns of the tables and types that the command defines.

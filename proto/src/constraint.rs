@@ -53,6 +53,18 @@ pub struct KeyConstraint {
     pub parts: Vec<String>,
     /// SQL text of the condition for the rows that a partial key covers.
     pub condition: Option<String>,
+    /// One entry for each part, or none if no part has an option.
+    pub options: Vec<KeyPartOptions>,
+    /// Names of the columns of INCLUDE. They are no part of the key.
+    pub included: Vec<String>,
+}
+
+/// The words after a part of a unique index. The system catalogs show them, and they change no result.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct KeyPartOptions {
+    pub operator_class: Option<String>,
+    pub is_descending: bool,
+    pub nulls_first: bool,
 }
 
 /// A foreign key: the values exist in a key of another table, or one of them is NULL.

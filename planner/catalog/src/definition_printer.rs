@@ -19,9 +19,10 @@ use meridian_planner_syntax::routines::expressions::parse_routine_expression;
 use meridian_planner_syntax::routines::qualified;
 use meridian_planner_syntax::statements::columns::ColumnValue;
 use meridian_planner_syntax::statements::constraints::{ConstraintSpec, SpecKind, WrittenConstraint, columns_in};
-use meridian_planner_syntax::statements::indexes::IndexShape;
+use meridian_planner_syntax::statements::indexes::{IndexPart, IndexShape};
 use meridian_proto::catalog::Table;
-use meridian_proto::constraint::{GeneratedColumn, GeneratedKind, KeyConstraint};
+use meridian_proto::constraint::{GeneratedColumn, GeneratedKind, KeyConstraint, KeyPartOptions};
+use meridian_proto::release::ClusterVersion;
 use meridian_proto::sqlstate::{INVALID_OBJECT_DEFINITION, UNDEFINED_COLUMN};
 use sqlparser::ast;
 use sqlparser::tokenizer::Span;
@@ -134,8 +135,17 @@ impl<'a> DefinitionPrinter<'a> {
         let shape = shape
             .printed(&|value| self.expression(value, table, AssignmentContext::to(ClauseKind::IndexExpression, &[])))?;
         let is_computed = shape.parts.iter().any(|part| part.column.is_none());
-        let parts = shape.parts.into_iter().filter(|_| is_computed).map(|part| part.value).collect();
-        Ok(KeyConstraint { is_primary: false, nulls_equal, is_index: true, parts, condition: shape.condition })
+        let mut key = KeyConstraint { nulls_equal, is_index: true, ..KeyConstraint::default() };
+
+        // The last release accepts these clauses too, but its catalog cannot hold them (R43).
+        if self.catalog.view.cluster_version() >= ClusterVersion::THIRD {
+            key.options = options_of(&shape.parts);
+            key.included = shape.included.into_iter().filter(|name| table.schema.position(name).is_some()).collect();
+        }
+        if is_computed {
+            key.parts = shape.parts.into_iter().map(|part| part.value).collect();
+        }
+        Ok(KeyConstraint { condition: shape.condition, ..key })
     }
 
     /// An expression of an index that is not unique. It is never evaluated, so it may name objects that are missing.
@@ -189,6 +199,16 @@ impl<'a> DefinitionPrinter<'a> {
         let mut defaults = table.schema.columns.iter().filter_map(|column| column.default.as_deref());
         (name.name == table.name || defaults.any(|text| relation_literals(text).contains(&path))).then_some(path)
     }
+}
+
+fn options_of(parts: &[IndexPart]) -> Vec<KeyPartOptions> {
+    let of_part = |part: &IndexPart| KeyPartOptions {
+        operator_class: part.class.clone(),
+        is_descending: part.is_descending,
+        nulls_first: part.nulls_first,
+    };
+    let options: Vec<KeyPartOptions> = parts.iter().map(of_part).collect();
+    if options.iter().all(|part| *part == KeyPartOptions::default()) { Vec::new() } else { options }
 }
 
 #[derive(Clone, Copy)]

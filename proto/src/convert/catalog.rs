@@ -675,6 +675,8 @@ mod tests {
             is_primary: true,
             parts: vec!["abs(price)".into()],
             condition: Some("price > 1".into()),
+            options: vec![crate::constraint::KeyPartOptions { is_descending: true, ..Default::default() }],
+            included: vec!["name".into()],
             ..KeyConstraint::default()
         };
         let foreign = ForeignKey {

@@ -3,7 +3,7 @@
 use super::{ConvertError, error, narrow, required};
 use crate::constraint::{
     Constraint, ConstraintKind, ConstraintTiming, ForeignKey, GeneratedColumn, GeneratedKind, KeyConstraint,
-    ReferenceAction,
+    KeyPartOptions, ReferenceAction,
 };
 use crate::ids::{ColumnId, TableId};
 use crate::wire;
@@ -12,9 +12,15 @@ impl From<Constraint> for wire::Constraint {
     fn from(constraint: Constraint) -> Self {
         use wire::constraint::Kind as Wire;
         let kind = match constraint.kind {
-            ConstraintKind::Key(KeyConstraint { is_primary, nulls_equal, is_index, parts, condition }) => {
-                Wire::Key(wire::KeyConstraint { is_primary, nulls_equal, is_index, parts, condition })
-            }
+            ConstraintKind::Key(key) => Wire::Key(wire::KeyConstraint {
+                is_primary: key.is_primary,
+                nulls_equal: key.nulls_equal,
+                is_index: key.is_index,
+                parts: key.parts,
+                condition: key.condition,
+                options: key.options.into_iter().map(Into::into).collect(),
+                included: key.included,
+            }),
             ConstraintKind::Check(condition) => Wire::Check(condition),
             ConstraintKind::Index(definition) => Wire::Index(definition),
             ConstraintKind::Foreign(foreign) => Wire::ForeignKey(wire::ForeignKey {
@@ -32,6 +38,18 @@ impl From<Constraint> for wire::Constraint {
     }
 }
 
+impl From<KeyPartOptions> for wire::KeyPartOptions {
+    fn from(KeyPartOptions { operator_class, is_descending, nulls_first }: KeyPartOptions) -> Self {
+        Self { operator_class, is_descending, nulls_first }
+    }
+}
+
+impl From<wire::KeyPartOptions> for KeyPartOptions {
+    fn from(wire::KeyPartOptions { operator_class, is_descending, nulls_first }: wire::KeyPartOptions) -> Self {
+        Self { operator_class, is_descending, nulls_first }
+    }
+}
+
 impl TryFrom<wire::Constraint> for Constraint {
     type Error = ConvertError;
 
@@ -44,6 +62,8 @@ impl TryFrom<wire::Constraint> for Constraint {
                 is_index: key.is_index,
                 parts: key.parts,
                 condition: key.condition,
+                options: key.options.into_iter().map(Into::into).collect(),
+                included: key.included,
             }),
             Wire::Check(condition) => ConstraintKind::Check(condition),
             Wire::Index(definition) => ConstraintKind::Index(definition),

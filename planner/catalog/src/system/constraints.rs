@@ -158,9 +158,19 @@ impl ConstraintInTable<'_> {
         let columns = self.column_names(&self.constraint.columns).join(", ");
         Some(match &self.constraint.kind {
             ConstraintKind::Key(key) if key.is_index => return None,
-            ConstraintKind::Key(key) if key.is_primary => format!("PRIMARY KEY ({columns})"),
-            ConstraintKind::Key(key) if key.nulls_equal => format!("UNIQUE NULLS NOT DISTINCT ({columns})"),
-            ConstraintKind::Key(_) => format!("UNIQUE ({columns})"),
+            ConstraintKind::Key(key) => {
+                let kind = match (key.is_primary, key.nulls_equal) {
+                    (true, _) => "PRIMARY KEY",
+                    (false, true) => "UNIQUE NULLS NOT DISTINCT",
+                    (false, false) => "UNIQUE",
+                };
+                let included: Vec<String> = key.included.iter().map(|name| quote_identifier(name)).collect();
+                if included.is_empty() {
+                    format!("{kind} ({columns})")
+                } else {
+                    format!("{kind} ({columns}) INCLUDE ({})", included.join(", "))
+                }
+            }
             ConstraintKind::Check(text) => format!("CHECK ({})", self.condition(text, is_pretty)),
             ConstraintKind::Foreign(foreign) => {
                 let other = self.other(foreign.table)?;

@@ -151,7 +151,7 @@ pub(super) fn attributes(catalog: &StatementCatalog, table: &Table, constraint: 
     // Most indexes have only columns, and need no parser.
     let is_plain = match &constraint.kind {
         ConstraintKind::Index(text) => text.matches('(').count() == 1,
-        _ => constraint.key().is_none_or(|key| key.parts.is_empty()),
+        _ => constraint.key().is_none_or(|key| key.parts.is_empty() && key.included.is_empty()),
     };
     let Some(index) = (!is_plain).then(|| IndexDescription::new(catalog, table, constraint, false)).flatten() else {
         return constraint.columns.iter().filter_map(|id| table.schema.column(*id)).cloned().collect();
@@ -187,8 +187,13 @@ fn shape_of(table: &Table, constraint: &Constraint) -> Option<IndexShape> {
         ConstraintKind::Index(text) => Some(IndexShape::parse(text).unwrap_or(plain)),
         ConstraintKind::Key(key) => {
             let computed = (!key.parts.is_empty()).then(|| format!("btree ({})", key.parts.join(", ")));
-            let shape = computed.and_then(|text| IndexShape::parse(&text)).unwrap_or(plain);
-            Some(IndexShape { condition: key.condition.clone(), ..shape })
+            let mut shape = computed.and_then(|text| IndexShape::parse(&text)).unwrap_or(plain);
+            for (part, options) in shape.parts.iter_mut().zip(&key.options) {
+                part.class.clone_from(&options.operator_class);
+                part.is_descending = options.is_descending;
+                part.nulls_first = options.nulls_first;
+            }
+            Some(IndexShape { condition: key.condition.clone(), included: key.included.clone(), ..shape })
         }
         _ => None,
     }

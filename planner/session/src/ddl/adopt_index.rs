@@ -31,7 +31,9 @@ impl DdlExecutor<'_> {
             let message = format!("multiple primary keys for table \"{}\" are not allowed", table.name);
             return Err(SqlError::new(INVALID_TABLE_DEFINITION, message));
         }
-        table.constraints[position].kind = ConstraintKind::Key(KeyConstraint { is_primary, is_index: false, ..key });
+        // The definition of a constraint has no place for the options of its parts.
+        let key = KeyConstraint { is_primary, is_index: false, options: Vec::new(), ..key };
+        table.constraints[position].kind = ConstraintKind::Key(key);
         let columns = table.constraints[position].columns.iter().filter_map(|id| table.schema.column(*id));
         let required: Vec<_> = columns.filter(|_| is_primary).map(|column| column.name.clone()).collect();
         if let Some(name) = name.filter(|name| *name != index) {

@@ -319,7 +319,7 @@ impl DdlExecutor<'_> {
 pub(crate) fn depends_on(constraint: &Constraint, column: ColumnId, name: &str) -> bool {
     match &constraint.kind {
         _ if constraint.columns.contains(&column) => true,
-        ConstraintKind::Key(key) => is_computed_from(key, name),
+        ConstraintKind::Key(key) => is_computed_from(key, name) || key.included.iter().any(|other| other == name),
         ConstraintKind::Index(text) => IndexShape::parse(text).is_some_and(|index| index.names_column(name)),
         _ => false,
     }
@@ -371,6 +371,9 @@ fn rename_in_expressions(table: &mut Table, id: ColumnId, from: &str, to: &str) 
             ConstraintKind::Key(key) => {
                 for text in key.parts.iter_mut().chain(&mut key.condition) {
                     *text = renamed(text)?;
+                }
+                for name in key.included.iter_mut().filter(|name| *name == from) {
+                    to.clone_into(name);
                 }
             }
             ConstraintKind::Foreign(_) => {}

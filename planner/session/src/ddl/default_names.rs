@@ -26,7 +26,8 @@ pub(super) fn default_name(table: &str, parts: &[String], label: &str, taken: &B
 pub(super) fn name_parts(spec: &ConstraintSpec) -> Vec<String> {
     match &spec.kind {
         SpecKind::Key(key) if key.is_primary => Vec::new(),
-        SpecKind::Key(key) if !key.parts.is_empty() => index_column_names(&key.parts, &[]),
+        SpecKind::Key(key) if !key.parts.is_empty() => index_column_names(&key.parts, &key.included),
+        SpecKind::Key(key) => [spec.columns.as_slice(), &key.included].concat(),
         SpecKind::Index(text) if let Some(shape) = IndexShape::parse(text) => {
             let values: Vec<String> = shape.parts.into_iter().map(|part| part.value).collect();
             index_column_names(&values, &shape.included)
