@@ -17,6 +17,7 @@ mod order;
 mod restrict;
 mod ranges;
 mod constants;
+mod early_rows;
 mod stage;
 mod staged;
 

@@ -12,6 +12,7 @@
 //! If the side has run to its end, its keys restrict the scans of the right side first.
 
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 
 use arrow::array::{ArrayRef, RecordBatch};
 use datafusion::common::{JoinSide, JoinType, Result};
@@ -36,6 +37,7 @@ use parking_lot::Mutex;
 use tokio_util::sync::CancellationToken;
 
 use super::constants::WithConstants;
+use super::early_rows::with_early_rows;
 use super::mixing::MixingExec;
 use super::ranges::{INDEXED_ROWS_MIN, find_range_key, index_ranges};
 use super::restrict::to_ends;
@@ -127,6 +129,8 @@ pub(super) struct JoinStager {
     pub context: Arc<TaskContext>,
     /// Plans of the sides that have left the plan, as constants or because they were empty.
     pub folded: Mutex<Vec<ExecPlanRef>>,
+    /// Whether early rows were tried in vain. A limit stands in several operators, and each would try them again.
+    pub lacks_early_rows: AtomicBool,
 }
 
 enum LeftSide {
@@ -230,6 +234,9 @@ impl JoinStager {
             if !has_joins(&plan) {
                 return Ok(plan);
             }
+            if let Some(rows) = self.try_early_rows(&plan).await? {
+                return Ok(rows);
+            }
             if let Some(join) = InMemoryJoin::of(&plan) {
                 if self.options.pushes_joins
                     && let Some(joined) = as_series_join(&plan)?
@@ -248,6 +255,22 @@ impl JoinStager {
             over(&plan, inputs)
         }
         .boxed()
+    }
+
+    /// The rows of a limit over joins, if the first rows of their sides give enough.
+    async fn try_early_rows(&self, plan: &ExecPlanRef) -> Result<Option<ExecPlanRef>> {
+        let may_run = self.options.pushes_joins && self.purpose != JoinStageMode::Describe;
+        if !may_run || self.lacks_early_rows.load(Ordering::Relaxed) {
+            return Ok(None);
+        }
+        let Some(attempt) = with_early_rows(plan)? else { return Ok(None) };
+
+        let rows = self.collect(self.finished(attempt).await?, SideLimits::WHOLE).await?;
+        if rows.whole().is_some() && Some(rows.rows()) == plan.fetch() {
+            return Ok(Some(rows.because("")));
+        }
+        self.lacks_early_rows.store(true, Ordering::Relaxed);
+        Ok(None)
     }
 
     async fn joined(&self, plan: &ExecPlanRef, mut join: InMemoryJoin) -> Result<ExecPlanRef> {

@@ -71,7 +71,13 @@ impl StagedExec {
     }
 
     async fn run_stages(&self, purpose: JoinStageMode, context: Arc<TaskContext>) -> Result<RecordedPlan> {
-        let stager = JoinStager { options: self.options.clone(), purpose, context, folded: Mutex::default() };
+        let stager = JoinStager {
+            options: self.options.clone(),
+            purpose,
+            context,
+            folded: Mutex::default(),
+            lacks_early_rows: false.into(),
+        };
         let plan = match &self.sink {
             Some(sink) => stager.finished_with_sink(Arc::clone(&self.plan), sink).await?,
             None => stager.finished(Arc::clone(&self.plan)).await?,
