@@ -365,6 +365,7 @@ async fn an_ambiguous_file_stops_and_names_the_flag_that_decides() {
         ("time,n\n2024-01-01 10:00 IST,1\n", "--timezone Asia/Kolkata", "2024-01-01 04:30:00+00|1"),
         ("day,n\n7/31/62,1\n", "--first-year 1950", "1962-07-31|1"),
         ("day,n\n31-Jul-49,1\n", "--first-year 1950", "2049-07-31|1"),
+        ("a,b,c\nx,1,\nx,1,\nx,1\n", "--allow short-rows", "x|1|-"),
         ("part\n12E3\n", "--type part=text", "12E3"),
         ("prefix\n+49\n", "--type prefix=bigint", "49"),
         ("a;n\nx;1.234\n", "--decimal comma", "x|1234"),

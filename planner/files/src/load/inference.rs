@@ -376,10 +376,12 @@ impl ColumnInference<'_> {
 
     fn order(&mut self) -> Result<Option<DateOrder>, SqlError> {
         let readings = &self.column.profile.orders;
-        let stated =
-            order_of(&self.column.label).and_then(|stated| DATE_ORDERS.iter().position(|order| *order == stated));
+        let exclude_others = |known: Option<DateOrder>| {
+            DATE_ORDERS.iter().position(|order| Some(*order) == known).map_or(0, |position| !(1u8 << position))
+        };
+        let stated = exclude_others(order_of(&self.column.label));
         let [of_file, of_all] = self.evidence.map(|evidence| evidence.orders);
-        let evidence = [stated.map_or(0, |position| !(1u8 << position)), of_file, of_all];
+        let evidence = [stated, of_file, of_all, exclude_others(self.order_of_months())];
         if self.options.date_order.is_some() || readings.first.is_none() {
             return Ok(self.options.date_order);
         }
@@ -387,6 +389,21 @@ impl ColumnInference<'_> {
             self.decide(readings, DATE_ORDERS.len(), &evidence, "order of dates: use --datestyle dmy, mdy or ymd")?;
         self.note(&format!("dates begin with the {}", ["month", "day", "year"][order]));
         Ok(Some(DATE_ORDERS[order]))
+    }
+
+    /// The order in which dates are the first days of months or quarters. In the other one they would be a few days in
+    /// January of several years. The first of January is the same in both.
+    fn order_of_months(&self) -> Option<DateOrder> {
+        const SPAN_US_MIN: i64 = 2 * 365 * US_PER_DAY;
+        let profile = &self.column.profile;
+        let (first, last) = profile.time_range_us?;
+        let is_long = last.saturating_sub(first) >= SPAN_US_MIN;
+        match profile.date_parts_max {
+            _ if profile.has_spelling(ValueSpelling::ShortYear) => None,
+            [1 | 10..=12, 1] if is_long => Some(DateOrder::Mdy),
+            [1, 10..=12] if is_long => Some(DateOrder::Dmy),
+            _ => None,
+        }
     }
 
     fn decide(

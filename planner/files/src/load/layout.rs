@@ -13,7 +13,7 @@ use super::json::{JsonReader, lines_before_json};
 use super::json_document::{JsonObject, find_time_paths, pick_time_path};
 use super::labels::sql_name;
 use super::numbers::parse;
-use super::options::{LoadOptions, TextDialect, is_missing, show_value};
+use super::options::{AllowedLoss, LoadOptions, TextDialect, is_missing, show_value};
 use super::prometheus_dump::{DUMP_COLUMNS, for_samples, is_dump};
 use super::record::{CellKind, CsvDialect, CsvSyntax, TextRecord, malformed};
 use super::row_batch::RowBatch;
@@ -42,6 +42,8 @@ pub(super) struct TextLayout {
     pub has_padded_header: bool,
     /// Rows below the table.
     pub footer_rows: usize,
+    /// Whether the fields that a row lacks at its end are NULL.
+    has_short_rows: bool,
     /// The names in the only header. Empty for a column without a name.
     names: Vec<String>,
     /// The path of the time within each row of JSON, if it lies in a nested object.
@@ -123,6 +125,7 @@ impl TextLayout {
             has_header: true,
             has_padded_header: false,
             footer_rows: 0,
+            has_short_rows: false,
             names: Vec::new(),
             time_path: None,
             wide: None,
@@ -188,6 +191,7 @@ impl TextLayout {
             has_header,
             has_padded_header: has_header && top.cells.iter().any(|(_, kind)| *kind == CellKind::Trimmed),
             footer_rows: options.footer_rows,
+            has_short_rows: options.allows(AllowedLoss::ShortRows),
             wide: if options.unpivots { Some(WideColumns::find(&names)?) } else { None },
             names,
             ..Self::new(encoding, TextFormat::Delimited(CsvDialect { has_quoted_nulls, ..dialect }), top.line - 1)
@@ -400,12 +404,16 @@ impl TextLayout {
     fn check_width(&self, record: &TextRecord) -> io::Result<()> {
         let (found, wanted) = (record.cells.len(), self.names.len());
         let lacks_named = || self.names.iter().skip(found).any(|name| !self.has_header || !name.is_empty());
-        if found == wanted || (record.used_width() <= wanted && !lacks_named()) {
+        if found == wanted || (record.used_width() <= wanted && (self.has_short_rows || !lacks_named())) {
             return Ok(());
         }
         let (start, top) = (show_value(record.cell(0).0), self.skipped_lines + 1);
         let cause = format!("the row that begins with {start} has {found} fields, and line {top} has {wanted}");
-        Err(malformed(record.line, &format!("{cause}; --skip and --skip-footer leave out lines around the table")))
+        let mut flags = "--skip and --skip-footer leave out lines around the table".to_owned();
+        if found < wanted {
+            flags += &format!(", and {} reads the missing fields as NULL", AllowedLoss::ShortRows.flag());
+        }
+        Err(malformed(record.line, &format!("{cause}; {flags}")))
     }
 }
 

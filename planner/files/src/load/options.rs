@@ -59,6 +59,8 @@ pub enum AllowedLoss {
     Totals,
     /// The end of `08:00-09:00` is read as a zone.
     Offsets,
+    /// A row lacks its last fields, as one that was cut off does.
+    ShortRows,
 }
 
 /// The meaning of quotes and backslashes in a delimited file.
@@ -90,12 +92,13 @@ pub enum EpochUnit {
 }
 
 impl AllowedLoss {
-    pub const NAMES: [(&'static str, Self); 5] = [
+    pub const NAMES: [(&'static str, Self); 6] = [
         ("rounding", Self::Rounding),
         ("dropped-zones", Self::DroppedZones),
         ("dropped-columns", Self::DroppedColumns),
         ("totals", Self::Totals),
         ("offsets", Self::Offsets),
+        ("short-rows", Self::ShortRows),
     ];
 
     /// The flag that allows it.

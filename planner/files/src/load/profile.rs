@@ -107,6 +107,8 @@ pub(super) struct ColumnProfile {
     pub number_range: Option<(i64, i64)>,
     /// Earliest and latest time, to within a day.
     pub time_range_us: Option<(i64, i64)>,
+    /// The greatest first and second number of the dates like `01/02/2024`.
+    pub date_parts_max: [u8; 2],
     /// The first value like `08:00-09:00`, whose end can be read as a zone.
     pub first_period: Option<ExampleValue>,
     /// The first number like `+49` or `12E3`, which may be a code.
@@ -365,6 +367,9 @@ impl ColumnProfile {
                 });
                 if fits.contains(&true) {
                     self.orders.add(fits, value, line);
+                    for (greatest, part) in self.date_parts_max.iter_mut().zip(parts) {
+                        *greatest = parse::<u8>(part).unwrap_or(0).max(*greatest);
+                    }
                     self.spellings |= u32::from(parts[2].len() == 2) << ValueSpelling::ShortYear as u8;
                 }
                 fits.contains(&true)

@@ -60,6 +60,16 @@ async fn digits_are_no_local_time_and_no_month_by_mistake() {
 }
 
 #[tokio::test]
+async fn the_first_days_of_months_show_the_order_of_dates() {
+    let site = LoadSite::start().await;
+    for (name, days) in [("european", "01/04/2020\n01/10/2022"), ("american", "04/01/2020\n10/01/2022")] {
+        assert_eq!(site.rows_of(name, &format!("day\n{days}\n"), "").await, ["2020-04-01", "2022-10-01"]);
+    }
+    site.write("brief", "day\n01/04/2020\n01/10/2020\n");
+    site.assert_fails("brief", "--datestyle");
+}
+
+#[tokio::test]
 async fn nanoseconds_get_a_column_of_their_own() {
     let site = LoadSite::start().await;
     let cases = [
