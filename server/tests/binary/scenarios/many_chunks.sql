@@ -1,0 +1,53 @@
+-- The first and last rows and times of a table whose shards get their chunks in waves. Device 2 falls silent early,
+-- device 3 begins late, and the chunks are not created in the order of their times.
+SET timezone = 'UTC';
+CREATE TABLE m (time timestamptz NOT NULL, device int, n int, v float8, note text);
+--! SELECT created FROM create_hypertable('m', 'time', chunk_time_interval => INTERVAL '1 day');
+--! ALTER TABLE m SET (timescaledb.compress, timescaledb.compress_segmentby = 'device');
+CREATE VIEW readings (time, device, n, v, note) AS SELECT timestamptz '2024-01-01Z' + n * interval '9 hours', d, n * 4 + d AS n, n / 2.0, 'note ' || (n * 4 + d)
+FROM generate_series(0, 3) d, generate_series(0, 259) n WHERE d < 2 OR d = 2 AND n < 9 OR d = 3 AND n > 230;
+INSERT INTO m SELECT * FROM readings WHERE n >= 500;
+INSERT INTO m SELECT * FROM readings WHERE n < 500;
+SELECT time, n FROM m WHERE device = 1 ORDER BY time DESC LIMIT 1;
+SELECT time, n FROM m WHERE device = 2 ORDER BY time DESC LIMIT 3;
+SELECT time, n FROM m WHERE device = 3 ORDER BY time LIMIT 40;
+SELECT time, n FROM m WHERE device = 9 ORDER BY time LIMIT 1;
+SELECT * FROM m ORDER BY time DESC, device LIMIT 100 OFFSET 2;
+SELECT * FROM m WHERE note LIKE '%77%' ORDER BY time, n LIMIT 4;
+SELECT max(time) FROM m;
+SELECT min(time), max(time) FROM m WHERE device = 2;
+SELECT max(time), min(time) FROM m WHERE device = 3;
+SELECT min(time) FROM m WHERE device = 9;
+SELECT max(time), count(*) FROM m;
+SELECT count(*) FROM (SELECT FROM m WHERE n % 7 = 0 LIMIT 30) s;
+SELECT EXISTS (SELECT FROM m WHERE n = 997), EXISTS (SELECT FROM m WHERE v < 0);
+SELECT time, n FROM m WHERE device = 1 ORDER BY time DESC LIMIT 1;
+SELECT time, n FROM m WHERE device = 3 ORDER BY time LIMIT 40;
+SELECT time, n FROM m WHERE device = 1 ORDER BY time DESC LIMIT 1;
+SELECT time, n FROM m WHERE device = 3 ORDER BY time LIMIT 40;
+-- The chunks at both ends lose all their rows.
+DELETE FROM m WHERE time > '2024-03-05Z' AND device <> 3 OR time < '2024-01-30Z' AND device <> 2;
+INSERT INTO m VALUES ('2024-02-01 01:00Z', 2, 2000, NULL, 'late 77');
+SELECT time, n FROM m WHERE device = 1 ORDER BY time DESC LIMIT 1;
+SELECT time, n FROM m WHERE device = 2 ORDER BY time DESC LIMIT 3;
+SELECT time, n FROM m WHERE device = 3 ORDER BY time LIMIT 40;
+SELECT time, n FROM m WHERE device = 9 ORDER BY time LIMIT 1;
+SELECT * FROM m ORDER BY time DESC, device LIMIT 100 OFFSET 2;
+SELECT * FROM m WHERE note LIKE '%77%' ORDER BY time, n LIMIT 4;
+SELECT max(time) FROM m;
+SELECT min(time), max(time) FROM m WHERE device = 2;
+SELECT max(time), min(time) FROM m WHERE device = 3;
+SELECT min(time) FROM m WHERE device = 9;
+SELECT max(time), count(*) FROM m;
+SELECT count(*) FROM (SELECT FROM m WHERE n % 7 = 0 LIMIT 30) s;
+SELECT EXISTS (SELECT FROM m WHERE n = 997), EXISTS (SELECT FROM m WHERE v < 0);
+BEGIN;
+DELETE FROM m WHERE device = 3;
+INSERT INTO m VALUES ('-infinity', 1, 2001, 0, NULL), ('infinity', 2, 2002, 0, NULL);
+SELECT time, n FROM m WHERE device = 1 ORDER BY time DESC LIMIT 1;
+SELECT time, n FROM m WHERE device = 2 ORDER BY time DESC LIMIT 3;
+SELECT * FROM m ORDER BY time DESC, device LIMIT 100 OFFSET 2;
+SELECT max(time) FROM m;
+SELECT min(time), max(time) FROM m WHERE device = 2;
+SELECT max(time), min(time) FROM m WHERE device = 3;
+COMMIT;
