@@ -9,9 +9,9 @@ use std::sync::Arc;
 use datafusion::common::ScalarValue;
 use meridian_hyperfunctions::quote_identifier;
 use meridian_planner_base::error::SourceLocation;
+pub use meridian_planner_syntax::extra_nodes::FrameExclusion;
 use meridian_planner_syntax::lock_strength::LockStrength;
 use meridian_planner_syntax::name::QualifiedName;
-pub use meridian_planner_syntax::query_spellings::FrameExclusion;
 use meridian_proto::collation::Collation;
 
 use crate::casts::{self, CastContext};

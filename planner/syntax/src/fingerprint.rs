@@ -190,7 +190,7 @@ impl ShapeBuilder<'_> {
     }
 }
 
-/// Whether a constant stands where sqlparser may take it for a name, as in `t.5` or `'a' 'b'`.
+/// Whether a constant stands where the parser may take it for a name, as in `t.5` or `'a' 'b'`.
 fn is_misplaced_constant(previous: Lexeme, lexeme: Lexeme) -> bool {
     let touches_value =
         previous.end == lexeme.start && !matches!(previous.kind, LexemeKind::Operator | LexemeKind::Punctuation);

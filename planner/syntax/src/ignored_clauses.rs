@@ -1,5 +1,5 @@
 //! The harmless clauses of a text that have no effect. The client gets a notice for each. The list belongs to the
-//! thread, since sqlparser's callbacks and the parsers of all statements add to it.
+//! thread, since the parsers of all statements add to it.
 
 use std::cell::RefCell;
 

@@ -1,100 +1,142 @@
-//! Keywords of sqlparser that are names in PostgreSQL. sqlparser has one list of keywords for all its dialects, and
-//! looks for many of them in each. Such a word stays a keyword only next to the tokens that its clause needs.
+//! The places in which PostgreSQL takes a keyword as a name
+//! (<https://www.postgresql.org/docs/15/sql-keywords-appendix.html>). A token's keyword comes from sqlparser's list,
+//! which has the words of many dialects and lacks a few of PostgreSQL's.
 
+use sqlparser::ast::Ident;
 use sqlparser::keywords::Keyword as K;
-use sqlparser::tokenizer::{Token, TokenWithSpan};
+use sqlparser::tokenizer::{Token, Word};
 
-pub(crate) fn keyword(token: &TokenWithSpan) -> K {
-    if let Token::Word(word) = &token.token { word.keyword } else { K::NoKeyword }
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum WordClass {
+    Unreserved,
+    /// Names a column or a table, but no function or type.
+    ColumnName,
+    /// Names a function or a type, but no column or table.
+    FunctionName,
+    Reserved,
 }
 
-/// Turns the keywords that stand for names into plain words.
-pub(crate) fn demote_keywords(tokens: &mut [TokenWithSpan]) {
-    let mut has_window_clause = false;
-    for at in 0..tokens.len() {
-        let current = keyword(&tokens[at]);
-        has_window_clause |= current == K::WINDOW;
-        if current != K::NoKeyword
-            && is_name(tokens, at, has_window_clause)
-            && let Token::Word(word) = &mut tokens[at].token
-        {
-            word.keyword = K::NoKeyword;
+/// The functions for XML, which have a grammar of their own.
+const XML_FORMS: [&str; 11] = [
+    "xmlattributes",
+    "xmlconcat",
+    "xmlelement",
+    "xmlexists",
+    "xmlforest",
+    "xmlnamespaces",
+    "xmlparse",
+    "xmlpi",
+    "xmlroot",
+    "xmlserialize",
+    "xmltable",
+];
+
+impl WordClass {
+    pub(crate) fn of(word: &Word) -> Self {
+        match word.keyword {
+            K::ALL | K::ANALYZE | K::AND | K::ANY | K::ARRAY | K::AS | K::ASC | K::ASYMMETRIC => Self::Reserved,
+            K::BOTH | K::CASE | K::CAST | K::CHECK | K::COLLATE | K::COLUMN | K::CONSTRAINT => Self::Reserved,
+            K::CREATE | K::CURRENT_CATALOG | K::CURRENT_DATE | K::CURRENT_ROLE | K::CURRENT_TIME => Self::Reserved,
+            K::CURRENT_TIMESTAMP | K::CURRENT_USER | K::DEFAULT | K::DEFERRABLE | K::DESC => Self::Reserved,
+            K::DISTINCT | K::DO | K::ELSE | K::END | K::EXCEPT | K::FALSE | K::FETCH | K::FOR => Self::Reserved,
+            K::FOREIGN | K::FROM | K::GRANT | K::GROUP | K::HAVING | K::IN | K::INITIALLY => Self::Reserved,
+            K::INTERSECT | K::INTO | K::LATERAL | K::LEADING | K::LIMIT | K::LOCALTIME => Self::Reserved,
+            K::LOCALTIMESTAMP | K::NOT | K::NULL | K::OFFSET | K::ON | K::ONLY | K::OR | K::ORDER => Self::Reserved,
+            K::PLACING | K::PRIMARY | K::REFERENCES | K::RETURNING | K::SELECT | K::SESSION_USER => Self::Reserved,
+            K::SOME | K::SYMMETRIC | K::TABLE | K::THEN | K::TO | K::TRAILING | K::TRUE | K::UNION => Self::Reserved,
+            K::UNIQUE | K::USER | K::USING | K::VARIADIC | K::WHEN | K::WHERE | K::WINDOW | K::WITH => Self::Reserved,
+
+            K::AUTHORIZATION | K::BINARY | K::COLLATION | K::CONCURRENTLY | K::CROSS => Self::FunctionName,
+            K::CURRENT_SCHEMA | K::FREEZE | K::FULL | K::ILIKE | K::INNER | K::IS | K::JOIN => Self::FunctionName,
+            K::LEFT | K::LIKE | K::NATURAL | K::NOTNULL | K::OUTER | K::OVERLAPS | K::RIGHT => Self::FunctionName,
+            K::SIMILAR | K::TABLESAMPLE | K::VERBOSE => Self::FunctionName,
+
+            K::BETWEEN | K::BIGINT | K::BIT | K::BOOLEAN | K::CHAR | K::CHARACTER | K::COALESCE => Self::ColumnName,
+            K::DEC | K::DECIMAL | K::EXISTS | K::EXTRACT | K::FLOAT | K::GROUPING | K::INOUT => Self::ColumnName,
+            K::INT | K::INTEGER | K::INTERVAL | K::LEAST | K::NATIONAL | K::NCHAR | K::NONE => Self::ColumnName,
+            K::NORMALIZE | K::NULLIF | K::NUMERIC | K::OUT | K::OVERLAY | K::POSITION => Self::ColumnName,
+            K::PRECISION | K::REAL | K::ROW | K::SETOF | K::SMALLINT | K::SUBSTRING | K::TIME => Self::ColumnName,
+            K::TIMESTAMP | K::TREAT | K::TRIM | K::VALUES | K::VARCHAR => Self::ColumnName,
+
+            _ if is_spelled(word, "analyse") => Self::Reserved,
+            _ if is_spelled(word, "isnull") => Self::FunctionName,
+            _ if is_spelled(word, "greatest") || is_xml_form(word) => Self::ColumnName,
+            _ => Self::Unreserved,
         }
     }
+
+    pub(crate) fn names_column(self) -> bool {
+        matches!(self, Self::Unreserved | Self::ColumnName)
+    }
+
+    pub(crate) fn names_function(self) -> bool {
+        matches!(self, Self::Unreserved | Self::FunctionName)
+    }
 }
 
-fn is_name(tokens: &[TokenWithSpan], at: usize, has_window_clause: bool) -> bool {
-    let near = |offset: isize| tokens.get(at.checked_add_signed(offset)?);
-    let word = |offset| near(offset).map_or(K::NoKeyword, keyword);
-    let is = |offset, wanted: Token| near(offset).is_some_and(|found| found.token == wanted);
-    let has_list = is(1, Token::LParen);
-    let ends_item = near(1).is_none_or(|next| matches!(next.token, Token::Comma | Token::RParen | Token::SemiColon))
-        || word(1) == K::FROM;
-    // Released versions take `pg_catalog.array(SELECT ...)` and `pg_catalog.trim(BOTH FROM x)`.
-    let is_qualified_form = has_list
-        && (word(0) == K::ARRAY && matches!(word(2), K::SELECT | K::WITH)
-            || word(0) == K::TRIM && [word(2), word(3)].contains(&K::FROM));
-    if is(1, Token::Period) || is(-1, Token::Period) && !is_qualified_form {
-        return true;
-    }
-    // A window's definition may begin with the name of another window.
-    if is(-1, Token::LParen) && (word(-2) == K::OVER || word(-2) == K::AS && has_window_clause) {
-        let begins_clause = |word| matches!(word, K::PARTITION | K::ORDER | K::ROWS | K::RANGE | K::GROUPS);
-        let has_target = word(-2) == K::AS && word(2) != K::BY && !ends_item;
-        let begins_statement = matches!(word(0), K::SELECT | K::WITH | K::TABLE) || word(0) == K::UPDATE && has_target;
-        if !begins_clause(word(0)) && !begins_statement && (begins_clause(word(1)) || is(1, Token::RParen)) {
-            return true;
+/// Whether PostgreSQL takes a name for a column or a table only in quotes, which it lacks.
+#[must_use]
+pub fn is_reserved(name: &Ident) -> bool {
+    matches!(Token::make_word(&name.value, name.quote_style), Token::Word(word) if !WordClass::of(&word).names_column())
+}
+
+/// Whether a word can label an item of a select list without AS.
+pub(crate) fn is_bare_label(word: &Word) -> bool {
+    let needs_as = ends_select_list(word.keyword)
+        || matches!(word.keyword, K::ARRAY | K::AS | K::CREATE | K::GRANT | K::TO | K::NOTNULL | K::OVERLAPS)
+        || matches!(word.keyword, K::CHAR | K::CHARACTER | K::PRECISION | K::VARYING | K::WITHOUT)
+        || matches!(word.keyword, K::YEAR | K::MONTH | K::DAY | K::HOUR | K::MINUTE | K::SECOND)
+        || matches!(word.keyword, K::FILTER | K::OVER | K::WITHIN)
+        || is_spelled(word, "isnull");
+    !needs_as
+}
+
+pub(crate) fn ends_select_list(word: K) -> bool {
+    matches!(word, K::FROM | K::INTO | K::WHERE | K::GROUP | K::HAVING | K::WINDOW | K::ORDER | K::LIMIT | K::OFFSET)
+        || matches!(word, K::FETCH | K::FOR | K::UNION | K::INTERSECT | K::EXCEPT | K::RETURNING | K::ON | K::WITH)
+}
+
+pub(crate) fn begins_join(word: K) -> bool {
+    matches!(word, K::JOIN | K::INNER | K::LEFT | K::RIGHT | K::FULL | K::CROSS | K::NATURAL)
+}
+
+/// Whether a word is one that usually stands behind an expression, and not at its start.
+pub(crate) fn follows_operand(word: &Word) -> bool {
+    let keyword = word.keyword;
+    ends_select_list(keyword)
+        || begins_join(keyword)
+        || matches!(keyword, K::AND | K::OR | K::NOT | K::IS | K::NOTNULL | K::IN | K::BETWEEN | K::OPERATOR | K::AT)
+        || matches!(keyword, K::LIKE | K::ILIKE | K::SIMILAR | K::ESCAPE | K::COLLATE | K::PLACING | K::AS | K::DO)
+        || matches!(keyword, K::WHEN | K::THEN | K::ELSE | K::END | K::ASC | K::DESC | K::NULLS | K::USING)
+        || matches!(keyword, K::ROW | K::ROWS | K::RANGE | K::GROUPS | K::PRECEDING | K::FOLLOWING)
+        || matches!(keyword, K::QUALIFY | K::MINUS | K::ANTI | K::SEMI | K::ASOF)
+        || is_spelled(word, "isnull")
+}
+
+pub(crate) fn is_xml_form(word: &Word) -> bool {
+    word.value.starts_with(['x', 'X']) && XML_FORMS.iter().any(|form| is_spelled(word, form))
+}
+
+pub(crate) fn is_spelled(word: &Word, keyword: &str) -> bool {
+    word.quote_style.is_none() && word.value.eq_ignore_ascii_case(keyword)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn classes_are_those_of_pg_get_keywords() {
+        let entries = include_str!("../../catalog/src/system/keywords.txt").split_whitespace();
+        for (name, category) in entries.filter_map(|entry| entry.split_once(':')) {
+            let Token::Word(word) = Token::make_keyword(name) else { panic!("{name}") };
+            let expected = match category.chars().next() {
+                Some('R') => WordClass::Reserved,
+                Some('T') => WordClass::FunctionName,
+                Some('C') => WordClass::ColumnName,
+                _ => WordClass::Unreserved,
+            };
+            assert_eq!((WordClass::of(&word), is_bare_label(&word)), (expected, !category.contains('!')), "{name}");
         }
     }
-    match word(0) {
-        // sqlparser skips these words without a trace in its tree.
-        K::AUTO_INCREMENT | K::AUTOINCREMENT | K::SRID | K::PROJECTION => true,
-        K::IDENTITY => !matches!(word(-1), K::AS | K::RESTART | K::CONTINUE | K::REPLICA | K::DROP),
-        K::FILTER => !has_list || word(2) != K::WHERE,
-        K::TOP | K::BINARY => true,
-        // PostgreSQL has no grammar for these functions, so users may overload them.
-        K::CEIL | K::FLOOR | K::CONVERT | K::JSON_TABLE | K::OPENJSON => true,
-        K::SUBSTR => !has_list || !has_from_or_for(&tokens[at + 2..]),
-        K::RECURSIVE => has_list || word(1) == K::AS,
-        K::TEMP | K::TEMPORARY | K::UNLOGGED => word(-1) == K::INTO && ends_item,
-        K::COLLATE => ends_item,
-        K::SET => {
-            let follows_column = is(-2, Token::LParen) || is(-2, Token::Comma);
-            let has_literal = near(1).is_some_and(|next| matches!(next.token, Token::SingleQuotedString(_)));
-            ends_item || follows_column || has_literal || is(-1, Token::DoubleColon)
-        }
-        K::CUBE | K::ROLLUP | K::TRIM | K::UNNEST | K::SORTKEY => !has_list,
-        K::EXISTS => !has_list && word(-1) != K::IF && [word(-2), word(-1)] != [K::IF, K::NOT],
-        K::IGNORE if [word(-2), word(-1)] == [K::INSERT, K::OR] => false,
-        K::IGNORE | K::RESPECT => word(1) != K::NULLS,
-        K::REPLACE => word(-1) != K::OR,
-        K::LOCAL | K::DIRECTORY => [word(-2), word(-1)] == [K::INSERT, K::INTO],
-        K::PARTITION => !has_list && matches!(word(-1), K::ADD | K::DROP | K::EXISTS),
-        K::INDEX => word(-1) == K::DROP,
-        K::ASYNC => word(1) == K::ON,
-        K::DOUBLE => word(1) != K::PRECISION,
-        other => is_foreign_type(other),
-    }
-}
-
-/// Whether FROM or FOR separates the arguments that begin with these tokens.
-fn has_from_or_for(tokens: &[TokenWithSpan]) -> bool {
-    let mut depth = 0;
-    let separator = tokens.iter().find(|token| {
-        depth += i32::from(matches!(token.token, Token::LParen | Token::LBracket));
-        depth -= i32::from(matches!(token.token, Token::RParen | Token::RBracket));
-        depth < 0 || depth == 0 && matches!(keyword(token), K::FROM | K::FOR)
-    });
-    separator.is_some() && depth == 0
-}
-
-/// Whether a word is a type only in other dialects, so that a user's type may have this name.
-fn is_foreign_type(word: K) -> bool {
-    matches!(word, K::TINYINT | K::MEDIUMINT | K::HUGEINT | K::INT16 | K::INT32 | K::INT64 | K::INT128 | K::INT256)
-        || matches!(word, K::UTINYINT | K::USMALLINT | K::UBIGINT | K::UHUGEINT | K::SIGNED | K::UNSIGNED)
-        || matches!(word, K::UINT8 | K::UINT16 | K::UINT32 | K::UINT64 | K::UINT128 | K::UINT256)
-        || matches!(word, K::FLOAT32 | K::FLOAT64 | K::BIGNUMERIC | K::BIGDECIMAL | K::ENUM | K::ENUM8 | K::ENUM16)
-        || matches!(word, K::STRING | K::FIXEDSTRING | K::NVARCHAR | K::TINYTEXT | K::MEDIUMTEXT | K::LONGTEXT)
-        || matches!(word, K::CLOB | K::BLOB | K::TINYBLOB | K::MEDIUMBLOB | K::LONGBLOB | K::BYTES | K::VARBINARY)
-        || matches!(word, K::DATE32 | K::DATETIME | K::DATETIME64 | K::TIMESTAMP_NTZ)
 }

@@ -1,29 +1,24 @@
 //! From a text to a [`statement::Statement`]. `parts` and `statement` define the syntax tree. `parse` tells the
-//! statements apart, and `routines` and `statements` have a parser for each family. Queries and expressions stay
-//! sqlparser's trees. This crate knows no catalog and no plan.
+//! statements apart, and `routines` and `statements` have a parser for each family. `parser` has the grammar of queries,
+//! expressions and writes, which become sqlparser's trees. This crate knows no catalog and no plan.
 //!
 //! Modules in order; each uses only those above it.
 
 pub mod walk;
 pub mod grammar;
 pub mod ignored_clauses;
+pub mod leniency;
 pub mod current_database;
-mod keywords;
+pub mod keywords;
 pub mod tokens;
 pub mod name;
-mod ambiguous_words;
-mod column_options;
-mod dialect;
+pub mod extra_nodes;
 pub mod lock_strength;
-pub mod spellings;
-pub mod query_spellings;
-mod write_spellings;
-mod joins;
 pub mod printing;
 pub mod unbuilt;
 pub mod fingerprint;
 pub mod types;
-mod foreign_clauses;
+mod parser;
 pub mod trees;
 pub mod output_names;
 pub mod type_names;

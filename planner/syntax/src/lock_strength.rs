@@ -1,15 +1,11 @@
 //! The four strengths of a row lock. sqlparser knows only FOR UPDATE and FOR SHARE, so in a tree the weaker form of
-//! each has a marker as the first part of its name after OF.
+//! each has an extra part at the start of its name after OF.
 
-use sqlparser::ast::{Ident, LockClause, LockType, ObjectName, ObjectNamePart};
-use sqlparser::keywords::Keyword;
-use sqlparser::tokenizer::{Token, TokenWithSpan};
+use sqlparser::ast::{Ident, LockClause, LockType, NonBlock, ObjectName, ObjectNamePart};
 
-use crate::keywords::keyword;
+use crate::extra_nodes::extra_part;
 
-const WEAKER_MARKER: &str = "meridian.weaker";
-
-/// Takes the marker's place while a tree is printed. No SQL text has this character.
+/// Takes that part's place while a tree is printed. No SQL text has this character.
 const PRINTED_MARKER: &str = "\0";
 
 /// The weakest comes first.
@@ -24,12 +20,21 @@ pub enum LockStrength {
 impl LockStrength {
     #[must_use]
     pub fn of_clause(clause: &LockClause) -> Self {
-        match (clause.lock_type, has_marker(clause)) {
+        match (clause.lock_type, is_weaker(clause)) {
             (LockType::Share, true) => Self::KeyShare,
             (LockType::Share, false) => Self::Share,
             (LockType::Update, true) => Self::NoKeyUpdate,
             (LockType::Update, false) => Self::Update,
         }
+    }
+
+    pub(crate) fn to_clause(self, table: Option<ObjectName>, nonblock: Option<NonBlock>) -> LockClause {
+        let lock_type = if self >= Self::NoKeyUpdate { LockType::Update } else { LockType::Share };
+        let mut of = table;
+        if matches!(self, Self::KeyShare | Self::NoKeyUpdate) {
+            of.get_or_insert_with(|| ObjectName(Vec::new())).0.insert(0, extra_part(Ident::new("KEY")));
+        }
+        LockClause { lock_type, of, nonblock }
     }
 
     /// The words of the clause.
@@ -47,43 +52,17 @@ impl LockStrength {
 /// The name that was written after OF.
 #[must_use]
 pub fn locked_name(clause: &LockClause) -> Option<ObjectName> {
-    let written = &clause.of.as_ref()?.0[usize::from(has_marker(clause))..];
+    let written = &clause.of.as_ref()?.0[usize::from(is_weaker(clause))..];
     (!written.is_empty()).then(|| ObjectName(written.to_vec()))
 }
 
-fn has_marker(clause: &LockClause) -> bool {
-    let first = clause.of.as_ref().and_then(|name| name.0.first()?.as_ident());
-    first.is_some_and(|part| part.value == WEAKER_MARKER)
-}
-
-/// Replaces the words NO KEY or KEY by the marker, in the clause that starts at `at`.
-pub(crate) fn mark_weaker_lock(tokens: &mut Vec<TokenWithSpan>, at: usize) {
-    let word_at = |position: usize| tokens.get(position).map_or(Keyword::NoKeyword, keyword);
-    let kind = if word_at(at + 1) == Keyword::NO { at + 3 } else { at + 2 };
-    if !matches!(word_at(kind), Keyword::UPDATE | Keyword::SHARE) {
-        return;
-    }
-
-    let span = tokens[kind].span;
-    let placed = |token| TokenWithSpan::new(token, span);
-    let marker = placed(Token::make_word(WEAKER_MARKER, Some('"')));
-    if word_at(kind + 1) == Keyword::OF {
-        // `OF a, b` becomes one clause for each table.
-        if tokens.get(kind + 3).is_some_and(|next| next.token == Token::Comma) {
-            let clause = tokens[at..kind + 2].to_vec();
-            tokens.splice(kind + 3..kind + 4, clause);
-        }
-        tokens.splice(kind + 2..kind + 2, [marker, placed(Token::Period)]);
-    } else {
-        tokens.splice(kind + 1..kind + 1, [placed(Token::make_keyword("OF")), marker]);
-    }
-
-    tokens.drain(at + 1..kind);
+fn is_weaker(clause: &LockClause) -> bool {
+    clause.of.as_ref().is_some_and(|name| matches!(name.0.first(), Some(ObjectNamePart::Function(_))))
 }
 
 /// Prepares a clause for printing. [`with_weaker_locks`] completes the printed text.
 pub(crate) fn prepare_printing(clause: &mut LockClause) {
-    if has_marker(clause)
+    if is_weaker(clause)
         && let Some(name) = &mut clause.of
     {
         name.0[0] = ObjectNamePart::Identifier(Ident::new(PRINTED_MARKER));

@@ -1,5 +1,4 @@
-//! Parses SQL into statements. sqlparser reads queries, INSERT and CREATE TABLE. The other statements are short, and
-//! are read here in every form that clients send.
+//! Parses SQL into statements. The first words of a statement choose the parser of its family.
 
 use std::sync::Arc;
 
@@ -13,14 +12,18 @@ use sqlparser::ast;
 use sqlparser::tokenizer::{Token, TokenWithSpan};
 
 use crate::calls::{PROCEDURES, function_name, procedure_call};
-use crate::current_database::{check_database, written_databases};
+use crate::current_database::written_databases;
+use crate::extra_nodes::remove_only;
 use crate::grammar::is_legacy;
 use crate::ignored_clauses::{clear_ignored, has_ignored, ignore, note_ignored};
-use crate::name::{QualifiedName, identifier, object_name};
-use crate::parts::objects::{CreateObject, DropObjects, NewObject, SchemaObjectKind};
+use crate::leniency::SyntaxExtension;
+use crate::name::{QualifiedName, object_name};
+use crate::parser::{Parser, TextOrigin, read, read_all};
+use crate::parts::objects::{DropObjects, SchemaObjectKind};
 use crate::parts::queries::{DeclareCursor, ExplainOptions, PreparedBody, QueryStatement};
 use crate::parts::routines::CallStatement;
 use crate::parts::tables::{CreateTableAs, OnCommit};
+use crate::relation_names::visit_named_relations;
 use crate::routines::statement::ROUTINE_WORDS;
 use crate::statement::{RoutineStatement, Statement};
 use crate::statements::collations::create_collation;
@@ -32,24 +35,30 @@ use crate::statements::cursors::{close, fetch};
 use crate::statements::definitions::{alter_object, changes_owner, comment_on, create_type};
 use crate::statements::discard::discard;
 use crate::statements::domains::create_domain;
-use crate::statements::execute::{parse_execute, parse_list};
+use crate::statements::execute::parse_execute;
 use crate::statements::extensions::{create_extension, drop_extensions};
+use crate::statements::indexes::create_index;
 use crate::statements::lock_table::lock;
 use crate::statements::notifications::{listen, notify, unlisten};
 use crate::statements::policies::parse_policy;
 use crate::statements::repeated::{ShapeLookup, read_directly, with_shape};
 use crate::statements::savepoints::{release, rollback_to, savepoint};
+use crate::statements::schemas::create_schema;
 use crate::statements::set::{parameter_name, set, single_value, transaction_modes};
 use crate::statements::vacuum::{cluster, reindex, vacuum};
 use crate::statements::views::{alter_as_table, create_view};
-use crate::statements::{alter_table, create_table, databases, roles, sequences, tuning, update_delete, writes};
+use crate::statements::{create_table, databases, roles, sequences, tuning, update_delete, writes};
 use crate::tokens::{TextPosition, TokenCursor, split, syntax_error, tokenize};
 use crate::trees::{parse_client_query, parse_query, parse_sql};
 use crate::types::sql_type;
-use crate::unbuilt::{INSTEAD_OF_DUMP, unbuilt, unbuilt_statement};
+use crate::unbuilt::{TEXT_SEARCH, is_about_text_search, unbuilt, unbuilt_object};
 
 /// The cursor of `pg_dump --inserts`. Its ONLY is ignored, since a dump has no chunks and would lack their rows.
 const DUMP_CURSOR: &str = "_pg_dump_cursor";
+
+/// The words that may stand between CREATE and TABLE, in PostgreSQL or in another database.
+const CREATE_MODIFIERS: [&str; 10] =
+    ["or", "replace", "alter", "local", "global", "temp", "temporary", "unlogged", "transient", "volatile"];
 
 /// Parses a text with any number of statements.
 pub fn parse(text: &str) -> Result<Vec<Statement>, SqlError> {
@@ -64,9 +73,9 @@ pub fn parse_repeated(text: &str, earlier: ShapeLookup<'_>) -> Result<Vec<Statem
             return Ok(vec![statement]);
         }
 
-        let pieces = split(tokenize(text)?);
+        let all_tokens = tokenize(text)?;
         let mut start = TextPosition::START;
-        let statements = pieces.iter().map(|tokens| {
+        let statements = split(&all_tokens).into_iter().map(|tokens| {
             start = tokens.first().map_or(start, |first| start.advanced(text, first.span.start));
             Ok(with_shape(parse_tokens(text, tokens, start)?, &TokenCursor::new(text, tokens).starting_at(start)))
         });
@@ -110,8 +119,7 @@ fn is_dumped_rule(cursor: &TokenCursor) -> bool {
 
 fn parse_tokens(text: &str, tokens: &[TokenWithSpan], start: TextPosition) -> Result<Statement, SqlError> {
     checkpoint();
-    let parsed =
-        parse_statement(&mut TokenCursor::new(text, &tuning::without_index_tablespaces(tokens)).starting_at(start));
+    let parsed = parse_statement(&mut TokenCursor::new(text, tokens).starting_at(start));
     defer_error(parsed.map_err(|error| with_habit_hint(error, tokens)))
 }
 
@@ -139,8 +147,8 @@ fn parse_statement(cursor: &mut TokenCursor) -> Result<Statement, SqlError> {
         _ => return Err(cursor.error()),
     };
 
-    if let Some(form) = unbuilt_statement(cursor.rest()) {
-        return Err(unbuilt(form));
+    if is_about_text_search(cursor) {
+        return Err(unbuilt(TEXT_SEARCH));
     }
     if let Some(code) = RoutineStatement::read(cursor, &word)? {
         return Ok(Statement::Routine(code.into()));
@@ -166,7 +174,7 @@ fn parse_statement(cursor: &mut TokenCursor) -> Result<Statement, SqlError> {
             cursor.expect_end().map(|()| Statement::AlterWrapper)
         }
         "comment" => comment_on(cursor),
-        "truncate" => update_delete::truncate(cursor),
+        "truncate" => read_all(TextOrigin::Client, cursor, update_delete::truncate),
         "create" if cursor.is_word_at(1, "collation") => create_collation(cursor),
         // No stored order depends on the version of a collation.
         "alter" if cursor.is_word_at(1, "collation") && refreshes_version(cursor) => Ok(ignored("ALTER COLLATION")),
@@ -183,7 +191,13 @@ fn parse_statement(cursor: &mut TokenCursor) -> Result<Statement, SqlError> {
         "grant" | "revoke" => roles::grant(cursor),
         "reassign" => roles::reassign_owned(cursor),
         "drop" if let Some(kind) = dropped(cursor) => drop_objects(cursor, kind),
-        "alter" if cursor.is_word_at(1, "table") => alter_as_table(cursor)?.map_or_else(|| alter_table(cursor), Ok),
+        "alter" if cursor.is_word_at(1, "table") => match alter_as_table(cursor)? {
+            Some(statement) => Ok(statement),
+            None => {
+                cursor.skip(2);
+                alter_table(cursor)
+            }
+        },
         "alter"
             if let Some(kind) = dropped(cursor).filter(|kind| {
                 matches!(kind, SchemaObjectKind::Type | SchemaObjectKind::Domain | SchemaObjectKind::Collation)
@@ -312,28 +326,15 @@ fn query_statement(cursor: &mut TokenCursor) -> Result<Statement, SqlError> {
 
 /// Plans `CALL f(...)` as `SELECT f(...)`.
 fn call(cursor: &mut TokenCursor) -> Result<Statement, SqlError> {
-    let Some(first) = cursor.rest().first().cloned() else { return Err(cursor.error()) };
     cursor.skip(1);
-    if !matches!(cursor.peek(), Some(Token::Word(_))) {
-        return Err(cursor.error());
+    let name = cursor.rest().first();
+    let query: Arc<ast::Query> = read(cursor, Parser::procedure_call)?.into();
+    // The routines of the first releases go on ignoring the clauses of a query after the call.
+    if !is_legacy() {
+        cursor.expect_end()?;
     }
 
-    let mut tokens = vec![TokenWithSpan { token: Token::make_keyword("SELECT"), span: first.span }];
-    tokens.extend_from_slice(cursor.rest());
-
-    // A query could go on with clauses, which a procedure would never see.
-    let mut rest = TokenCursor::new(cursor.text, cursor.rest());
-    rest.qualified()?;
-    rest.expect(&Token::LParen)?;
-    rest.up_to_close()?;
-    if is_legacy() {
-        tokens.truncate(tokens.len() - rest.rest().len());
-    } else {
-        rest.expect_end()?;
-    }
-
-    let query = parse_query(cursor.text, &tokens)?;
-    let invalid = || syntax_error(cursor.text, cursor.rest().get(1));
+    let invalid = || syntax_error(cursor.text, name);
     let written = CallStatement::of_query(&query).ok_or_else(invalid)?;
     Ok(match written.name.name.as_str() {
         "run_job" if written.arguments.len() == 1 => Statement::Routine(RoutineStatement::RunJob(written).into()),
@@ -345,7 +346,9 @@ fn call(cursor: &mut TokenCursor) -> Result<Statement, SqlError> {
 }
 
 fn create(cursor: &mut TokenCursor) -> Result<Statement, SqlError> {
-    let is_table = (1..4).any(|at| cursor.is_word_at(at, "table"));
+    if let Some(error) = unbuilt_object(cursor) {
+        return Err(error);
+    }
     if cursor.is_word_at(1, "extension") {
         return create_extension(cursor);
     }
@@ -358,62 +361,39 @@ fn create(cursor: &mut TokenCursor) -> Result<Statement, SqlError> {
     if cursor.is_word_at(1, "domain") {
         return create_domain(cursor);
     }
-    if !is_table {
-        return create_object(cursor);
-    }
-    create_table::parse_create_table(cursor)
-}
-
-fn create_object(cursor: &mut TokenCursor) -> Result<Statement, SqlError> {
     if cursor.is_word_at(1, "sequence") {
         return sequences::create_sequence(cursor);
     }
-    let text = cursor.text;
-    let new = |name, kind, replaces, if_not_exists| {
-        let create = CreateObject { name, kind, replaces, if_not_exists };
-        Ok(Statement::CreateObject(create.into()))
-    };
 
-    match parse_sql(text, cursor.rest())? {
-        ast::Statement::CreateIndex(index) => Ok(Statement::AlterTable(alter_table::create_index(index)?.into())),
-        // The forms of other dialects; `create_view` has taken PostgreSQL's.
-        ast::Statement::CreateView(_) => Err(syntax_error(text, cursor.rest().get(1))),
-        ast::Statement::CreateSchema {
-            schema_name,
-            if_not_exists,
-            or_replace: _,
-            with: _,
-            options: _,
-            default_collate_spec: _,
-            clone: _,
-        } => {
-            let (name, owner) = match schema_name {
-                ast::SchemaName::Simple(name) => (name, None),
-                ast::SchemaName::NamedAuthorization(name, role) => (name, Some(role)),
-                ast::SchemaName::UnnamedAuthorization(role) => (ast::ObjectName::from(vec![role.clone()]), Some(role)),
-            };
-            let owner = owner.map(|role| match identifier(&role).as_str() {
-                "current_user" | "current_role" => roles::RoleSpec::Current,
-                "session_user" => roles::RoleSpec::Session,
-                name => roles::RoleSpec::Name(name.to_owned()),
-            });
+    let is_modifier = |ahead: &usize| CREATE_MODIFIERS.iter().any(|word| cursor.is_word_at(*ahead, word));
+    let modifier_count = (1..cursor.rest().len()).take_while(is_modifier).count();
+    if cursor.is_word_at(1 + modifier_count, "table") {
+        return create_table::parse_create_table(cursor);
+    }
+    cursor.skip(1);
+    read_all(TextOrigin::Client, cursor, |parser| create_index_or_schema(parser, modifier_count))
+}
 
-            let QualifiedName { schema: database, name: own } = object_name(&name)?;
-            if name.0.len() > 2 || database.is_some_and(|database| check_database(&database).is_err()) {
-                return Err(SqlError::new(SYNTAX_ERROR, "syntax error at or near \".\""));
-            }
-            new(QualifiedName { schema: None, name: own }, NewObject::Schema { owner }, false, if_not_exists)
+/// Released versions take the modifiers of a table before both.
+fn create_index_or_schema(parser: &mut Parser, modifier_count: usize) -> Result<Statement, SqlError> {
+    let is_schema = parser.is_word_at(modifier_count, "schema");
+    let only_replaces = modifier_count == 2 && parser.is_word("or") && parser.is_word_at(1, "replace");
+    if modifier_count > 0 {
+        parser.require(SyntaxExtension::IdleClause)?;
+        parser.skip(modifier_count);
+        match is_schema {
+            // An existing schema is an error in spite of OR REPLACE.
+            true if only_replaces => parser.ignore("OR REPLACE of a schema"),
+            true => parser.reject_unless_legacy("a modifier of CREATE SCHEMA")?,
+            false if parser.is_word("unique") => parser.reject_unless_legacy("this modifier of CREATE UNIQUE INDEX")?,
+            false => parser.ignore("a modifier of CREATE INDEX"),
         }
-        // A dump of TimescaleDB multi-node begins with its data nodes.
-        ast::Statement::CreateServer(server)
-            if object_name(&server.foreign_data_wrapper).is_ok_and(|wrapper| wrapper.name == "timescaledb_fdw") =>
-        {
-            Err(unbuilt("CREATE SERVER").with_hint(INSTEAD_OF_DUMP))
-        }
-        _ => {
-            let what = cursor.rest().get(1).map(|token| token.token.to_string().to_ascii_uppercase());
-            Err(SqlError::unsupported(format!("CREATE {} is not supported", what.unwrap_or_default())))
-        }
+    }
+
+    if is_schema {
+        create_schema(parser)
+    } else {
+        create_index(parser).map(|change| Statement::AlterTable(change.into()))
     }
 }
 
@@ -527,8 +507,8 @@ fn prepared(cursor: &mut TokenCursor, word: &str) -> Result<Statement, SqlError>
             }
 
             let name = cursor.identifier()?;
-            let declared = if cursor.eat(&Token::LParen) {
-                parse_list(cursor, |parser| parser.parse_data_type())?
+            let declared = if cursor.peek() == Some(&Token::LParen) {
+                read(cursor, |parser| parser.parenthesized_list(Parser::data_type))?
             } else {
                 vec![]
             };
@@ -606,9 +586,12 @@ fn declare(cursor: &mut TokenCursor) -> Result<Statement, SqlError> {
     cursor.expect_word("for")?;
 
     if name == DUMP_CURSOR {
-        let kept = cursor.rest().iter().enumerate().filter(|(at, _)| !cursor.is_word_at(*at, "only"));
-        let tokens: Vec<_> = kept.map(|(_, token)| token.clone()).collect();
-        let query = QueryStatement::of_tree(parse_query(cursor.text, &tokens)?);
+        let mut tree = Arc::unwrap_or_clone(parse_query(cursor.text, cursor.rest())?);
+        visit_named_relations(&mut tree, &mut |_, table| {
+            remove_only(table);
+            Ok(())
+        })?;
+        let query = QueryStatement::of_tree(tree.into());
         return Ok(Statement::Declare(DeclareCursor { name, scrolls, holds, query }.into()));
     }
 

@@ -1,24 +1,29 @@
 //! Prints a syntax tree so that the parser reads the same tree again. sqlparser's `Display` does not: it takes two
-//! quotes, or a quote after a backslash, as escaped already, and joins two minus signs to the start of a comment.
+//! quotes, or a quote after a backslash, as escaped already, joins two minus signs to the start of a comment, and
+//! knows none of the extra nodes. A name without quotes is printed as it is, so it can carry any text.
 
 use std::fmt::Display;
 use std::ops::ControlFlow;
 
 use sqlparser::ast::{
-    Expr, Ident, ObjectName, Query, Select, TableFactor, UnaryOperator, Value, ValueWithSpan, VisitMut, VisitorMut,
-    WindowType,
+    Expr, Ident, JoinConstraint, JoinOperator, NamedWindowDefinition, NamedWindowExpr, ObjectName, Query, Select,
+    TableFactor, TableSampleKind, TableSampleSeed, TableSampleSeedModifier, TableWithJoins, UnaryOperator, Value,
+    ValueWithSpan, VisitMut, VisitorMut, WindowSpec, WindowType,
 };
 
-use crate::joins::spell_out_conditions;
+use crate::extra_nodes::{FrameExclusion, split_using};
 use crate::lock_strength::{prepare_printing, with_weaker_locks};
-use crate::query_spellings::FrameExclusion;
-use crate::spellings::is_only;
 use crate::walk::AstWalkMut;
+
+/// Stands before a parenthesis that `Display` prints too late. No SQL text has this character.
+const BEFORE_SURPLUS: char = '\0';
 
 pub fn sql_text<T: Clone + Display + VisitMut>(tree: &T) -> String {
     let mut escaped = tree.clone();
     let _ = escaped.walk_mut(&mut EscapeVisitor);
-    with_weaker_locks(escaped.to_string())
+
+    let text = with_weaker_locks(escaped.to_string());
+    if text.contains(BEFORE_SURPLUS) { text.replace(&format!("{BEFORE_SURPLUS})"), "") } else { text }
 }
 
 struct EscapeVisitor;
@@ -32,7 +37,12 @@ impl VisitorMut for EscapeVisitor {
     }
 
     fn post_visit_select(&mut self, select: &mut Select) -> ControlFlow<()> {
-        select.from.iter_mut().for_each(spell_out_conditions);
+        select.from.iter_mut().for_each(spell_out_using);
+        for NamedWindowDefinition(_, definition) in &mut select.named_window {
+            if let NamedWindowExpr::WindowSpec(window) = definition {
+                spell_out_exclusion(window);
+            }
+        }
         ControlFlow::Continue(())
     }
 
@@ -51,26 +61,26 @@ impl VisitorMut for EscapeVisitor {
     }
 
     fn post_visit_table_factor(&mut self, factor: &mut TableFactor) -> ControlFlow<()> {
-        if let TableFactor::NestedJoin { table_with_joins, alias: _ } = factor {
-            spell_out_conditions(table_with_joins);
-        }
-        if is_only(factor)
-            && let TableFactor::Table {
+        match factor {
+            TableFactor::NestedJoin { table_with_joins, alias: _ } => spell_out_using(table_with_joins),
+            TableFactor::Table {
                 name,
                 with_hints,
+                sample,
                 alias: _,
                 args: _,
                 version: _,
                 with_ordinality: _,
                 partitions: _,
                 json_path: _,
-                sample: _,
                 index_hints: _,
-            } = factor
-        {
-            // A name without quotes is printed as it is.
-            *name = ObjectName::from(Ident::new(format!("ONLY {name}")));
-            with_hints.clear();
+            } => {
+                if with_hints.pop().is_some() {
+                    *name = ObjectName::from(Ident::new(format!("ONLY {name}")));
+                }
+                sample.iter_mut().for_each(spell_out_seed);
+            }
+            _ => {}
         }
         ControlFlow::Continue(())
     }
@@ -79,7 +89,7 @@ impl VisitorMut for EscapeVisitor {
         if let Expr::Function(call) = expr
             && let Some(WindowType::WindowSpec(window)) = &mut call.over
         {
-            FrameExclusion::spell_out(window);
+            spell_out_exclusion(window);
         }
         if let Expr::UnaryOp { op, expr: operand } = expr
             && *op != UnaryOperator::Not
@@ -88,6 +98,41 @@ impl VisitorMut for EscapeVisitor {
             **operand = Expr::Nested(Box::new(std::mem::replace(operand.as_mut(), Expr::value(Value::Null))));
         }
         ControlFlow::Continue(())
+    }
+}
+
+fn spell_out_exclusion(window: &mut WindowSpec) {
+    let (_, Some(exclusion)) = FrameExclusion::split(&window.order_by) else { return };
+    window.order_by.pop();
+    let window_name = Some(Ident::new(format!("{window} EXCLUDE {}", exclusion.words())));
+    *window = WindowSpec { window_name, partition_by: Vec::new(), order_by: Vec::new(), window_frame: None };
+}
+
+fn spell_out_seed(sample: &mut TableSampleKind) {
+    let (TableSampleKind::BeforeTableAlias(sample) | TableSampleKind::AfterTableAlias(sample)) = sample;
+    sample.seed = sample.offset.take().map(|seed| TableSampleSeed {
+        modifier: TableSampleSeedModifier::Repeatable,
+        value: Value::Placeholder(seed.to_string()).with_empty_span(),
+    });
+}
+
+fn spell_out_using(joined: &mut TableWithJoins) {
+    use JoinOperator::{Anti, AsOf, FullOuter, Inner, Join, Left, LeftAnti, LeftOuter, LeftSemi};
+    use JoinOperator::{Right, RightAnti, RightOuter, RightSemi, Semi};
+
+    for join in &mut joined.joins {
+        let constraint = match &mut join.join_operator {
+            Join(on) | Inner(on) | Left(on) | LeftOuter(on) | Right(on) | RightOuter(on) | FullOuter(on) => on,
+            Semi(on) | LeftSemi(on) | RightSemi(on) | Anti(on) | LeftAnti(on) | RightAnti(on) => on,
+            AsOf { constraint, match_condition: _ } => constraint,
+            _ => continue,
+        };
+        let JoinConstraint::Using(names) = constraint else { continue };
+        let (columns, Some(alias)) = split_using(names) else { continue };
+
+        let list: Vec<String> = columns.iter().map(ToString::to_string).collect();
+        let text = format!("{}) AS {alias}{BEFORE_SURPLUS}", list.join(", "));
+        *names = vec![Ident::new(text).into()];
     }
 }
 

@@ -3,6 +3,7 @@
 pub mod explain;
 pub mod indexes;
 pub mod constraints;
+mod written_constraints;
 pub(crate) mod set;
 pub mod roles;
 pub mod databases;
@@ -18,7 +19,9 @@ pub mod assignments;
 pub mod update_delete;
 pub mod table_options;
 pub(crate) mod execute;
+mod foreign_table_clauses;
 pub(crate) mod create_table;
+pub(crate) mod schemas;
 pub mod domains;
 pub(crate) mod composites;
 pub mod views;

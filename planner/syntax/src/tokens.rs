@@ -1,5 +1,5 @@
-//! Tokens of a statement's text. They are split into statements, and parsed by hand where sqlparser does not know a
-//! form. Errors name a token's position in the text.
+//! Tokens of a statement's text. They are split into statements, which a cursor reads. Errors name a token's position
+//! in the text.
 
 mod escapes;
 mod operators;
@@ -15,7 +15,8 @@ use sqlparser::tokenizer::{Location, Token, TokenWithSpan, Word};
 use self::builder::build_tokens;
 pub(crate) use self::operators::DOT_DOT;
 use crate::current_database::check_database;
-use crate::keywords::demote_keywords;
+use crate::keywords::WordClass;
+use crate::leniency::SyntaxExtension;
 
 /// Maximum number of operators and brackets on one path into an expression. Each of them may add a level to the tree,
 /// which later passes traverse recursively.
@@ -44,9 +45,8 @@ pub fn tokenize(text: &str) -> Result<Vec<TokenWithSpan>, SqlError> {
     }
 
     check_depth(&tokens)?;
-    demote_keywords(&mut tokens);
 
-    // The tokens are copied for each statement, and twice for the parser.
+    // The parser copies the words and the constants into its tree.
     checkpoint_before(3 * size_of_val(tokens.as_slice()));
     Ok(tokens)
 }
@@ -62,9 +62,8 @@ fn cut_name(word: &mut Word) {
 }
 
 /// Splits tokens at semicolons. Empty statements are dropped.
-pub(crate) fn split(tokens: Vec<TokenWithSpan>) -> Vec<Vec<TokenWithSpan>> {
-    let pieces = tokens.split(|token| token.token == Token::SemiColon);
-    pieces.filter(|piece| !piece.is_empty()).map(<[TokenWithSpan]>::to_vec).collect()
+pub(crate) fn split(tokens: &[TokenWithSpan]) -> Vec<&[TokenWithSpan]> {
+    tokens.split(|token| token.token == Token::SemiColon).filter(|piece| !piece.is_empty()).collect()
 }
 
 fn check_depth(tokens: &[TokenWithSpan]) -> Result<(), SqlError> {
@@ -218,6 +217,7 @@ impl TextPosition {
 }
 
 /// Reads the tokens of one statement in order.
+#[derive(Clone)]
 pub struct TokenCursor<'a> {
     pub text: &'a str,
     tokens: &'a [TokenWithSpan],
@@ -261,6 +261,19 @@ impl<'a> TokenCursor<'a> {
 
     pub(crate) fn skip(&mut self, count: usize) {
         self.next += count;
+    }
+
+    /// The number of tokens that have been read.
+    pub(crate) fn position(&self) -> usize {
+        self.next
+    }
+
+    pub(crate) fn move_to(&mut self, position: usize) {
+        self.next = position;
+    }
+
+    pub(crate) fn all_tokens(&self) -> &'a [TokenWithSpan] {
+        self.tokens
     }
 
     pub(crate) fn is_end(&self) -> bool {
@@ -314,6 +327,14 @@ impl<'a> TokenCursor<'a> {
 
     /// Reads an identifier, in lower case unless quoted.
     pub fn identifier(&mut self) -> Result<String, SqlError> {
+        if matches!(self.peek(), Some(Token::Word(word)) if !WordClass::of(word).names_column()) {
+            SyntaxExtension::ReservedName.note();
+        }
+        self.any_word()
+    }
+
+    /// Like [`Self::identifier`], in a place where PostgreSQL too takes any keyword.
+    pub(crate) fn any_word(&mut self) -> Result<String, SqlError> {
         match self.peek() {
             Some(Token::Word(word)) => {
                 self.next += 1;
@@ -342,10 +363,10 @@ impl<'a> TokenCursor<'a> {
         if !self.eat(&Token::Period) {
             return Ok((None, first));
         }
-        let second = self.identifier()?;
+        let second = self.any_word()?;
         if self.eat(&Token::Period) {
             check_database(&first)?;
-            return Ok((Some(second), self.identifier()?));
+            return Ok((Some(second), self.any_word()?));
         }
         Ok((Some(first), second))
     }
@@ -373,8 +394,8 @@ mod tests {
 
     #[test]
     fn statements_are_split_at_unquoted_semicolons() {
-        let pieces = split(tokenize("select ';' -- ;\n; ; select $$;$$;").unwrap());
-        assert_eq!(pieces.len(), 2);
+        let tokens = tokenize("select ';' -- ;\n; ; select $$;$$;").unwrap();
+        assert_eq!(split(&tokens).len(), 2);
     }
 
     #[test]

@@ -6,9 +6,9 @@ use datafusion::common::ScalarValue;
 use meridian_planner_base::error::SqlError;
 use meridian_planner_base::missing::is_missing;
 use meridian_planner_syntax::calls::{function_name, no_such_function};
+use meridian_planner_syntax::extra_nodes::variadic_name;
 use meridian_planner_syntax::name::{QualifiedName, identifier, object_name};
 use meridian_planner_syntax::output_names::HIDDEN;
-use meridian_planner_syntax::spellings::VARIADIC;
 use meridian_planner_syntax::trees::parse_expression;
 use meridian_proto::arrays::ArrayLayout;
 use meridian_proto::sqlstate::{AMBIGUOUS_FUNCTION, INTERNAL_ERROR, WRONG_OBJECT_TYPE};
@@ -36,14 +36,9 @@ impl Binder<'_> {
                 (name, Err(FunctionArgExpr::QualifiedWildcard(table))) => (name, self.starred_row(table)?),
                 _ => return Err(syntax("syntax error at or near \"*\"")),
             };
-            match name {
-                Some(name) if name == VARIADIC && !arguments.names.is_empty() => {
-                    return Err(syntax("positional argument cannot follow named argument").at(value.place));
-                }
-                Some(ref marked) if let Some(name) = marked.strip_prefix(VARIADIC) => {
-                    arguments.is_spread = true;
-                    arguments.names.extend((!name.is_empty()).then(|| name.to_owned()));
-                }
+            let spread_name = variadic_name(argument);
+            arguments.is_spread |= spread_name.is_some();
+            match spread_name.map_or(name, |name| name.map(str::to_owned)) {
                 Some(name) if arguments.names.contains(&name) => {
                     return Err(syntax(format!("argument name \"{name}\" used more than once")).at(value.place));
                 }
@@ -404,21 +399,11 @@ impl Binder<'_> {
     }
 }
 
-/// The name of an argument, and its expression or wildcard. sqlparser reads `name := value` as an operator.
+/// The name of an argument, and its expression or wildcard.
 pub(super) fn named(argument: &FunctionArg) -> (Option<String>, std::result::Result<&ast::Expr, &FunctionArgExpr>) {
     let (name, value) = match argument {
-        FunctionArg::Unnamed(FunctionArgExpr::Expr(ast::Expr::BinaryOp {
-            left,
-            op: ast::BinaryOperator::Assignment,
-            right,
-        })) if let ast::Expr::Identifier(name) = left.as_ref() => {
-            return (Some(identifier(name)), Ok(right));
-        }
         FunctionArg::Unnamed(value) => (None, value),
-        FunctionArg::Named { name, arg, operator: _ }
-        | FunctionArg::ExprNamed { name: ast::Expr::Identifier(name), arg, operator: _ } => {
-            (Some(identifier(name)), arg)
-        }
+        FunctionArg::Named { name, arg, operator: _ } => (Some(identifier(name)), arg),
         FunctionArg::ExprNamed { name, arg, operator: _ } => (Some(name.to_string()), arg),
     };
     (name, if let FunctionArgExpr::Expr(value) = value { Ok(value) } else { Err(value) })

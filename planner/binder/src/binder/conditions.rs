@@ -2,7 +2,7 @@
 
 use meridian_planner_base::error::SqlError;
 use meridian_planner_base::supervision::checkpoint;
-use meridian_planner_syntax::query_spellings::SYMMETRIC;
+use meridian_planner_syntax::extra_nodes::ExprPrefix;
 use meridian_proto::sqlstate::STATEMENT_TOO_COMPLEX;
 use sqlparser::ast::{self, BinaryOperator};
 
@@ -73,10 +73,7 @@ impl Binder<'_> {
         bounds: [&ast::Expr; 2],
         is_negated: bool,
     ) -> Result<BoundExpr> {
-        let (low, is_symmetric) = match bounds[0] {
-            ast::Expr::Prefixed { prefix, value } if prefix.value == SYMMETRIC => (value.as_ref(), true),
-            low => (low, false),
-        };
+        let (low, is_symmetric) = ExprPrefix::Symmetric.strip(bounds[0]).map_or((bounds[0], false), |low| (low, true));
         self.nesting.betweens += 1;
         self.nesting.betweens_begun += 1;
         let number = self.nesting.betweens_begun;
@@ -184,7 +181,7 @@ pub(super) struct LikePredicate<'a> {
     pub is_similar: bool,
 }
 
-/// The right side of `LIKE ANY (...)` or `LIKE ALL (...)`. sqlparser reads the second as a call.
+/// The right side of `LIKE ANY (...)` or `LIKE ALL (...)`. The tree has the second as a call.
 fn quantifier_of(like: &LikePredicate<'_>) -> Option<(ast::Expr, bool)> {
     if like.is_any {
         return Some((like.pattern.clone(), false));

@@ -2,7 +2,10 @@
 
 use meridian_planner_base::error::{SourceLocation, SqlError};
 use meridian_planner_base::missing::missing_operator;
-use meridian_proto::sqlstate::{AMBIGUOUS_FUNCTION, SYNTAX_ERROR, UNDEFINED_FUNCTION};
+use meridian_planner_syntax::keywords::is_reserved;
+use meridian_proto::sqlstate::{
+    AMBIGUOUS_FUNCTION, SYNTAX_ERROR, UNDEFINED_COLUMN, UNDEFINED_FUNCTION, UNDEFINED_TABLE,
+};
 use sqlparser::ast;
 use sqlparser::tokenizer::Span;
 
@@ -25,6 +28,12 @@ pub(super) fn before(operand: &BoundExpr) -> Option<SourceLocation> {
 
 pub(super) fn syntax(message: impl Into<String>) -> SqlError {
     SqlError::new(SYNTAX_ERROR, message)
+}
+
+/// The parser lets a reserved word pass for a name. If nothing has that name, the word was misplaced.
+pub(super) fn as_misplaced(error: SqlError, word: &ast::Ident) -> SqlError {
+    let is_unknown = error.sqlstate == UNDEFINED_COLUMN || error.sqlstate == UNDEFINED_TABLE;
+    if is_unknown && is_reserved(word) { syntax(format!("syntax error at or near \"{word}\"")) } else { error }
 }
 
 /// The error for syntax of other systems that the parser accepts.

@@ -9,7 +9,7 @@ use sqlparser::ast::{self, Expr as Syntax};
 use super::Binder;
 use super::clause::ClauseKind;
 use super::conditions::LikePredicate;
-use super::errors::{foreign_syntax, place_of, place_of_name, syntax};
+use super::errors::{as_misplaced, foreign_syntax, place_of, place_of_name, syntax};
 use super::keyword_calls::BARE;
 use super::operators::{not, symbol_of};
 use crate::tree::{BoundExpr, IsTest, SublinkKind};
@@ -146,7 +146,7 @@ impl Binder<'_> {
         self.name(std::slice::from_ref(word)).or_else(|error| match word.value.to_ascii_lowercase().as_str() {
             name if BARE.contains(&name) => self.built_in(name, Vec::new()),
             "default" => Err(syntax("DEFAULT is not allowed in this context")),
-            _ => Err(error),
+            _ => Err(as_misplaced(error, word)),
         })
     }
 }

@@ -3,14 +3,13 @@
 use std::sync::Arc;
 
 use meridian_planner_base::error::SqlError;
+use meridian_planner_syntax::extra_nodes::{is_only, seed_of};
 use meridian_planner_syntax::name::{QualifiedName, object_name};
-use meridian_planner_syntax::query_spellings::split_seeded;
-use meridian_planner_syntax::spellings::is_only;
 use meridian_proto::sqlstate::{INVALID_OBJECT_DEFINITION, WRONG_OBJECT_TYPE};
 use sqlparser::ast::{self, TableFactor};
 
 use super::clause::ClauseKind;
-use super::errors::{foreign_syntax, place_of_name};
+use super::errors::{as_misplaced, foreign_syntax, place_of_name};
 use super::functions_in_from::FunctionSuffix;
 use super::scope::{ScopeItem, rename};
 use super::{Binder, QueryParameters};
@@ -80,7 +79,10 @@ impl Binder<'_> {
                 index_hints: _,
             } => {
                 let found = self.named_relation(&object_name(name)?, is_only(factor), sample.as_ref());
-                let (columns, source, readable) = found.map_err(|error| error.at(place_of_name(name)))?;
+                let (columns, source, readable) = found.map_err(|error| match name.0.as_slice() {
+                    [ast::ObjectNamePart::Identifier(word)] => as_misplaced(error, word).at(place_of_name(name)),
+                    _ => error.at(place_of_name(name)),
+                })?;
                 let index = self.add_relation(object_name(name)?.name, alias.as_ref(), columns, source)?;
                 if let Some(readable) = readable {
                     self.deny_columns(index, &readable)?;
@@ -155,15 +157,10 @@ impl Binder<'_> {
 
     fn sample(&mut self, sample: &ast::TableSampleKind) -> Result<Box<BoundSample>> {
         let (ast::TableSampleKind::BeforeTableAlias(sample) | ast::TableSampleKind::AfterTableAlias(sample)) = sample;
-        let ast::TableSample { name, quantity, seed, modifier: _, bucket: _, offset: _ } = sample.as_ref();
-        let (Some(_), Some(ast::TableSampleQuantity { parenthesized: _, value, unit: None })) = (name, quantity) else {
+        let Some(ast::TableSampleQuantity { value: percent, parenthesized: _, unit: _ }) = &sample.quantity else {
             return Err(foreign_syntax(sample));
         };
-        let number = seed.as_ref().map(|seed| ast::Expr::Value(seed.value.clone()));
-        let (percent, seed) = match split_seeded(value) {
-            Some((percent, seed)) => (percent, Some(seed)),
-            None => (value, number.as_ref()),
-        };
+        let seed = seed_of(sample);
 
         let percent = self.seeing(usize::MAX, |binder| binder.expr(percent))?;
         let percent = self.argument_of(percent, &ExprType::Float8, "TABLESAMPLE")?;

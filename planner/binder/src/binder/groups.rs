@@ -3,7 +3,7 @@
 use std::collections::{BTreeSet, HashSet};
 
 use meridian_planner_base::error::SqlError;
-use meridian_planner_syntax::query_spellings::DISTINCT_SETS;
+use meridian_planner_syntax::extra_nodes::ExprPrefix;
 use meridian_planner_syntax::trees::has_aggregate_clause;
 use meridian_proto::sqlstate::{GROUPING_ERROR, PROGRAM_LIMIT_EXCEEDED, STATEMENT_TOO_COMPLEX, WINDOWING_ERROR};
 use sqlparser::ast::{self, GroupByExpr};
@@ -31,8 +31,9 @@ impl Binder<'_> {
                 if items.is_empty() {
                     return Ok(());
                 }
-                let is_distinct = matches!(&items[0], ast::Expr::Identifier(mark) if mark.value == DISTINCT_SETS);
-                for item in &items[usize::from(is_distinct)..] {
+                let is_distinct = ExprPrefix::Distinct.strip(&items[0]).is_some();
+                for item in items {
+                    let item = ExprPrefix::Distinct.strip(item).unwrap_or(item);
                     let next = self.in_clause(ClauseKind::GroupBy, |binder| binder.sets_of(item, &mut groups))?;
                     check_count(sets.len().saturating_mul(next.len()))?;
                     sets = sets.iter().flat_map(|set| next.iter().map(move |more| [&set[..], more].concat())).collect();
@@ -79,7 +80,7 @@ impl Binder<'_> {
                 }
                 Ok(sets)
             }
-            // Within GROUPING SETS, sqlparser reads these as calls.
+            // A stored text has these in parentheses within GROUPING SETS, where they read as calls.
             ast::Expr::Function(call)
                 if let ast::FunctionArguments::List(list) = &call.args
                     && let Some(word @ ("rollup" | "cube")) = keyword_of(&call.name).as_deref() =>

@@ -1,8 +1,8 @@
 //! Joins, and the columns that USING and NATURAL merge.
 
 use meridian_planner_base::error::SqlError;
-use meridian_planner_syntax::name::identifier;
-use meridian_planner_syntax::spellings::USING_ALIAS;
+use meridian_planner_syntax::extra_nodes::split_using;
+use meridian_planner_syntax::name::{identifier, object_name};
 use meridian_proto::sqlstate::{AMBIGUOUS_COLUMN, DUPLICATE_COLUMN, UNDEFINED_COLUMN};
 use sqlparser::ast::{self, JoinConstraint, JoinOperator};
 
@@ -142,20 +142,17 @@ fn shown(items: &[ScopeItem]) -> Columns {
 
 /// The columns of USING, and its alias.
 fn listed(written: &[ast::ObjectName]) -> Result<(Vec<String>, Option<String>)> {
-    let (mut names, mut alias) = (Vec::new(), None);
-    for name in written {
-        let parts: Vec<_> = name.0.iter().filter_map(|part| part.as_ident().map(identifier)).collect();
-        match parts.as_slice() {
-            [mark, name] if mark == USING_ALIAS => alias = Some(name.clone()),
-            [name] if names.contains(name) => {
-                let message = format!("column name \"{name}\" appears more than once in USING clause");
-                return Err(SqlError::new(DUPLICATE_COLUMN, message));
-            }
-            [name] => names.push(name.clone()),
-            _ => return Err(super::errors::syntax("syntax error at or near \".\"")),
+    let (columns, alias) = split_using(written);
+    let mut names = Vec::new();
+    for column in columns {
+        let name = object_name(column)?.name;
+        if names.contains(&name) {
+            let message = format!("column name \"{name}\" appears more than once in USING clause");
+            return Err(SqlError::new(DUPLICATE_COLUMN, message));
         }
+        names.push(name);
     }
-    Ok((names, alias))
+    Ok((names, alias.map(identifier)))
 }
 
 fn take(columns: &mut Columns, name: &str, side: &str) -> Result<BoundExpr> {

@@ -17,7 +17,7 @@ use crate::tree::{BoundExpr, ConditionalKind, ExprKind, SublinkKind};
 use crate::types::{BoundField, ExprType, Typmod};
 use crate::types::{DomainPathStep, DomainType};
 
-/// Functions that are called without parentheses, and that sqlparser takes for columns.
+/// Functions that are called without parentheses, and that the tree has as columns.
 pub(super) const BARE: [&str; 2] = ["current_role", "current_schema"];
 
 /// The word of a name that has neither a schema nor quotes.

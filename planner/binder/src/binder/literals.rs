@@ -209,7 +209,7 @@ impl Binder<'_> {
         };
         let invalid = || syntax(format!("syntax error in {interval}"));
         let fields = fields.map(|name| IntervalFieldSet::parse(&name).ok_or_else(invalid)).transpose()?;
-        // sqlparser stores the digits with the first or the last field. Only seconds can have them.
+        // The tree has the digits with the first or the last field. Only seconds can have them.
         let precision = fractional_seconds_precision.or(*leading_precision);
         let modifier = match (fields, modifier(&ast::DataType::Interval { fields: None, precision })?) {
             (None, modifier) => modifier,

@@ -22,7 +22,6 @@ use crate::catalog::ResolvedRelation;
 use crate::output::{ColumnUse, OutputQuery, TARGET, references};
 use crate::registry::{FunctionImpl, Volatility};
 use crate::statement::{BoundChange, BoundInsert, BoundMerge, BoundSource, NO_ACTION, TableAccess, WritePolicies};
-use crate::table_columns::visible_count;
 use crate::tree::{BoundCase, BoundExpr, BoundJoin, ColumnRef, ExprKind, FromItem, IsTest, JoinKind, RelationSource};
 use crate::types::ExprType;
 
@@ -210,11 +209,7 @@ impl Binder<'_> {
                 kind_token: _,
             }) if values.rows.len() == 1 => {
                 self.level().clause = ClauseKind::SingleRow;
-                let mut cells = self.expanded_cells(&values.rows[0].content)?;
-                // DEFAULT VALUES comes as one DEFAULT, for which a table may have no column.
-                if visible_count(table) == 0 && matches!(cells.as_slice(), [None]) {
-                    cells.clear();
-                }
+                let cells = self.expanded_cells(&values.rows[0].content)?;
                 let mut row = self.inserted_row(table, &InsertColumns::try_new(columns)?, cells)?;
                 self.order_calls(table, &mut row, true)?;
                 clauses.inserts.push(self.new_values(table, row, is_chosen)?);

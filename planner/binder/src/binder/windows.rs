@@ -159,7 +159,7 @@ impl Binder<'_> {
         units: WindowFrameUnits,
         order: &[OrderKey<BoundExpr>],
     ) -> Result<BoundExpr> {
-        // sqlparser takes a quoted offset for an interval, whatever the sort key is.
+        // Releases up to 0.3.0 stored a quoted offset as an interval, whatever the sort key was.
         let offset = match written {
             ast::Expr::Interval(interval) if interval.leading_field.is_none() => self.expr(&interval.value)?,
             other => self.expr(other)?,

@@ -4,9 +4,9 @@ use meridian_planner_base::error::SqlError;
 use sqlparser::ast::{self, AccessExpr, Expr, SelectItem};
 use sqlparser::tokenizer::Token;
 
+pub use crate::extra_nodes::is_star;
 use crate::name::identifier;
 use crate::output_names::HIDDEN;
-use crate::spellings::ALL_FIELDS;
 use crate::tokens::{TokenCursor, tokenize};
 
 /// An expression such as `a`, `a.b`, `$1` or `(a).b`.
@@ -36,11 +36,6 @@ pub fn starred_name(expr: &Expr) -> Option<Vec<String>> {
         Expr::QualifiedWildcard(name, _) => name.0.iter().map(|part| part.as_ident().map(identifier)).collect(),
         _ => enclosed_name(expr).filter(|(_, field)| is_star(field)).map(|(record, _)| record),
     }
-}
-
-/// Whether a field is the star of `(record).*`.
-pub fn is_star(field: &ast::Ident) -> bool {
-    field.value == ALL_FIELDS && field.quote_style.is_none()
 }
 
 fn enclosed_name(expr: &Expr) -> Option<(Vec<String>, &ast::Ident)> {

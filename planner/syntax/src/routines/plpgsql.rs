@@ -50,10 +50,8 @@ pub fn parse_program(body: &str) -> Result<PlProgram, SqlError> {
 
 /// The statements of a body in the language SQL.
 pub fn split_statements(body: &str) -> Result<Vec<EmbeddedSql>, SqlError> {
-    Ok(split(interruptible(|| tokenize(body))?)
-        .iter()
-        .map(|tokens| EmbeddedSql::statement(text_of(body, tokens)))
-        .collect())
+    let tokens = interruptible(|| tokenize(body))?;
+    Ok(split(&tokens).into_iter().map(|tokens| EmbeddedSql::statement(text_of(body, tokens))).collect())
 }
 
 /// The name in a type such as `name%TYPE`.

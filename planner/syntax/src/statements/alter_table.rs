@@ -1,240 +1,194 @@
-//! Parses ALTER TABLE and CREATE INDEX to actions on one table.
+//! The actions of ALTER TABLE. Domains and composite types are changed by some of them too.
 
 use meridian_planner_base::error::SqlError;
-use sqlparser::ast::{self, AlterColumnOperation, AlterTableOperation};
-use sqlparser::keywords::Keyword;
-use sqlparser::tokenizer::{Token, TokenWithSpan};
+use sqlparser::keywords::Keyword as K;
+use sqlparser::tokenizer::Token;
 
-use super::columns::{new_column, stored_type, user_type};
-use super::constraints;
-use super::sequences::sequence_change;
-use super::tuning::actions;
-use crate::name::{QualifiedName, identifier, object_name};
-use crate::parts::constraints::{IndexShape, WrittenConstraint};
-use crate::parts::roles::RoleSpec;
+use super::columns::{is_generated_always, new_column, stored_type, user_type};
+use super::roles::role;
+use super::sequences::{identity_options, read_sequence_option};
+use super::written_constraints::{added_constraint, begins_constraint};
+use crate::leniency::SyntaxExtension;
+use crate::name::object_name;
+use crate::parser::{Parsed, Parser};
+use crate::parts::table_changes::SequenceChange;
 pub use crate::parts::table_changes::{IdentityChange, NewType, PolicyChange, PolicyClauses, TableAction, TableChange};
-use crate::spellings::keyword;
-use crate::tokens::TokenCursor;
 use crate::types::modifier;
+use crate::unbuilt::{INHERITANCE, PARTITIONING, unbuilt};
 
-/// The COLLATE clauses of `ALTER COLUMN ... TYPE`, which sqlparser does not know, with the names of their columns.
-pub(crate) struct TypeCollations(Vec<(String, QualifiedName)>);
+/// The first words of the actions that PostgreSQL has and Meridian lacks.
+const UNBUILT_ACTIONS: [&[&str]; 13] = [
+    &["enable", "rule"],
+    &["enable", "always"],
+    &["enable", "replica"],
+    &["enable", "trigger"],
+    &["disable", "rule"],
+    &["disable", "trigger"],
+    &["alter", "constraint"],
+    &["set", "unlogged"],
+    &["set", "access", "method"],
+    &["depends", "on", "extension"],
+    &["no", "depends", "on", "extension"],
+    &["not", "of"],
+    &["of"],
+];
 
-impl TypeCollations {
-    /// Reads the clauses among the actions that are left, and returns the actions without them.
-    pub(crate) fn split(cursor: &TokenCursor) -> Result<(Self, Vec<TokenWithSpan>), SqlError> {
-        let mut found = Vec::new();
-        let mut kept = Vec::new();
-        for tokens in actions(cursor.rest()) {
-            let mut action = TokenCursor::new(cursor.text, tokens);
-            let column = column_of_new_type(&mut action);
-            while !(action.is_end() || action.is_word("collate") || action.is_word("using")) {
-                action.skip(1);
-            }
-
-            let before = &tokens[..tokens.len() - action.rest().len()];
-            if let Some(column) = column
-                && action.eat_word("collate")
-            {
-                let (schema, name) = action.qualified()?;
-                found.push((column, QualifiedName { schema, name }));
-            }
-            kept.push([before, action.rest()].concat());
-        }
-        // A comma that is put back has no place for an error to point at.
-        if found.is_empty() {
-            return Ok((Self(found), cursor.rest().to_vec()));
-        }
-        Ok((Self(found), kept.join(&TokenWithSpan::wrap(Token::Comma))))
+/// Reads one action. `noun` is the word that may stand before a column's name.
+pub(super) fn table_action(parser: &mut Parser, noun: &str) -> Parsed<Vec<TableAction>> {
+    reject_unbuilt_action(parser)?;
+    let switches: [(&[&str], TableAction); 4] = [
+        (&["enable"], TableAction::EnableRowSecurity(true)),
+        (&["disable"], TableAction::EnableRowSecurity(false)),
+        (&["force"], TableAction::ForceRowSecurity(true)),
+        (&["no", "force"], TableAction::ForceRowSecurity(false)),
+    ];
+    let switch = switches.into_iter().find(|(words, _)| parser.eat_words(words));
+    if let Some((_, action)) = switch {
+        ["row", "level", "security"].into_iter().try_for_each(|word| parser.expect_word(word))?;
+        return Ok(vec![action]);
     }
 
-    pub(crate) fn add_to(&self, mut change: TableChange) -> TableChange {
-        for action in &mut change.actions {
-            if let TableAction::SetType(new) = action {
-                new.collation = self.0.iter().rfind(|(column, _)| *column == new.column).map(|(_, name)| name.clone());
-            }
-        }
-        change
-    }
-}
-
-/// Reads `ALTER [COLUMN] name [SET DATA] TYPE`; `None` for another action.
-fn column_of_new_type(cursor: &mut TokenCursor) -> Option<String> {
-    if !cursor.eat_word("alter") {
-        return None;
-    }
-    cursor.eat_word("column");
-    let column = cursor.identifier().ok()?;
-    cursor.eat_words(&["set", "data"]);
-    cursor.eat_word("type").then_some(column)
-}
-
-pub(crate) fn alter_table(alter: ast::AlterTable) -> Result<TableChange, SqlError> {
-    let ast::AlterTable {
-        name,
-        if_exists,
-        operations,
-        only: _,
-        location: _,
-        on_cluster: _,
-        table_type: _,
-        end_token: _,
-    } = alter;
-    let mut actions = Vec::new();
-    for operation in operations {
-        actions.extend(action(operation)?);
-    }
-    Ok(TableChange { table: object_name(&name)?, if_exists, actions, tag: "ALTER TABLE" })
-}
-
-/// Reads the only action of an ALTER TABLE, if it is one that sqlparser does not know in all its forms.
-pub(crate) fn single_action(cursor: &mut TokenCursor) -> Result<Option<TableAction>, SqlError> {
-    if cursor.eat_words(&["set", "schema"]) {
-        return Ok(Some(TableAction::SetSchema { to: cursor.identifier()? }));
-    }
-    let words = 1 + usize::from(cursor.is_word_at(1, "column"));
-    let follows = |form: &[&str]| form.iter().zip(words + 1..).all(|(word, at)| cursor.is_word_at(at, word));
-    let forms: [&[&str]; 4] = [&["add", "generated"], &["set", "generated"], &["drop", "identity"], &["restart"]];
-    let sets_option = ["increment", "minvalue", "maxvalue", "start", "cache", "cycle", "no"]
-        .iter()
-        .any(|option| follows(&["set", option]));
-    if !(cursor.is_word("alter") && (forms.into_iter().any(follows) || sets_option)) {
-        return Ok(None);
-    }
-    cursor.skip(words);
-    let column = cursor.identifier()?;
-    if !cursor.eat_words(&["add", "generated"]) {
-        return Ok(Some(TableAction::AlterIdentity { column, change: identity_change(cursor)? }));
-    }
-    let is_always = cursor.eat_word("always");
-    if !((is_always || cursor.eat_words(&["by", "default"])) && cursor.eat_words(&["as", "identity"])) {
-        return Err(cursor.error());
-    }
-    let options = if cursor.eat(&Token::LParen) { cursor.up_to_close()? } else { &[] };
-    let sequence = sequence_change(&mut TokenCursor::new(cursor.text, options))?;
-    Ok(Some(TableAction::AddIdentity { column, is_always, sequence }))
-}
-
-fn identity_change(cursor: &mut TokenCursor) -> Result<IdentityChange, SqlError> {
-    Ok(if cursor.eat_words(&["drop", "identity"]) {
-        IdentityChange::Drop { if_exists: cursor.eat_words(&["if", "exists"]) }
-    } else if cursor.eat_words(&["set", "generated", "always"]) {
-        IdentityChange::SetAlways(true)
-    } else if cursor.eat_words(&["set", "generated", "by", "default"]) {
-        IdentityChange::SetAlways(false)
+    let action = if parser.eat_word("add") {
+        addition(parser, noun)?
+    } else if parser.eat_word("drop") {
+        removal(parser, noun)?
+    } else if parser.eat_word("rename") {
+        renaming(parser, noun)?
+    } else if parser.eat_word("alter") {
+        parser.eat_word(noun);
+        let column = parser.folded_name()?;
+        return column_action(parser, column);
+    } else if parser.eat_words(&["set", "schema"]) {
+        TableAction::SetSchema { to: parser.folded_name()? }
+    } else if parser.eat_words(&["owner", "to"]) {
+        TableAction::Own { owner: role(parser)? }
+    } else if parser.eat_words(&["validate", "constraint"]) {
+        TableAction::ValidateConstraint { name: parser.folded_name()? }
     } else {
-        let options: Vec<_> = cursor.rest().iter().filter(|word| keyword(word) != Keyword::SET).cloned().collect();
-        cursor.skip(cursor.rest().len());
-        IdentityChange::Options(sequence_change(&mut TokenCursor::new(cursor.text, &options))?)
-    })
-}
-
-fn action(operation: AlterTableOperation) -> Result<Vec<TableAction>, SqlError> {
-    Ok(match operation {
-        AlterTableOperation::AddColumn { column_def, if_not_exists, column_keyword: _, column_position: _ } => {
-            let mut column = new_column(&column_def)?;
-            column.if_not_exists = if_not_exists;
-            vec![TableAction::AddColumn(Box::new(column))]
-        }
-        AlterTableOperation::DropColumn { column_names, if_exists, drop_behavior, has_column_keyword: _ } => {
-            let cascade = drop_behavior == Some(ast::DropBehavior::Cascade);
-            column_names
-                .iter()
-                .map(|name| TableAction::DropColumn { name: identifier(name), if_exists, cascade })
-                .collect()
-        }
-        AlterTableOperation::RenameColumn { old_column_name, new_column_name } => {
-            vec![TableAction::RenameColumn { from: identifier(&old_column_name), to: identifier(&new_column_name) }]
-        }
-        AlterTableOperation::RenameTable { table_name } => {
-            let (ast::RenameTableNameKind::To(name) | ast::RenameTableNameKind::As(name)) = table_name;
-            let name = object_name(&name)?;
-            vec![TableAction::RenameTable { to: name.name, schema: name.schema }]
-        }
-        AlterTableOperation::RenameConstraint { old_name, new_name } => {
-            vec![TableAction::RenameConstraint { from: identifier(&old_name), to: identifier(&new_name) }]
-        }
-        AlterTableOperation::AlterColumn { column_name, op } => vec![column_action(identifier(&column_name), op)?],
-        AlterTableOperation::AddConstraint { constraint, not_valid: _ } => vec![match &constraint {
-            ast::TableConstraint::PrimaryKeyUsingIndex(using) => adopt_index(using, true)?,
-            ast::TableConstraint::UniqueUsingIndex(using) => adopt_index(using, false)?,
-            other => TableAction::AddConstraint(constraints::of_table(other)?),
-        }],
-        AlterTableOperation::DropConstraint { name, if_exists, drop_behavior } => {
-            let cascade = drop_behavior == Some(ast::DropBehavior::Cascade);
-            vec![TableAction::DropConstraint { name: identifier(&name), if_exists, cascade }]
-        }
-
-        AlterTableOperation::OwnerTo { new_owner } => vec![TableAction::Own {
-            owner: match new_owner {
-                ast::Owner::Ident(name) => RoleSpec::Name(identifier(&name)),
-                ast::Owner::CurrentRole | ast::Owner::CurrentUser => RoleSpec::Current,
-                ast::Owner::SessionUser => RoleSpec::Session,
-            },
-        }],
-        AlterTableOperation::EnableRowLevelSecurity => vec![TableAction::EnableRowSecurity(true)],
-        AlterTableOperation::DisableRowLevelSecurity => vec![TableAction::EnableRowSecurity(false)],
-        AlterTableOperation::ForceRowLevelSecurity => vec![TableAction::ForceRowSecurity(true)],
-        AlterTableOperation::NoForceRowLevelSecurity => vec![TableAction::ForceRowSecurity(false)],
-        AlterTableOperation::ValidateConstraint { name } => {
-            vec![TableAction::ValidateConstraint { name: identifier(&name) }]
-        }
-        other => return Err(SqlError::unsupported(format!("ALTER TABLE ... {other} is not supported"))),
-    })
-}
-
-fn adopt_index(using: &ast::ConstraintUsingIndex, is_primary: bool) -> Result<TableAction, SqlError> {
-    let ast::ConstraintUsingIndex { name, index_name, characteristics } = using;
-    constraints::check_characteristics(characteristics.as_ref())?;
-    Ok(TableAction::AdoptIndex { name: name.as_ref().map(identifier), index: identifier(index_name), is_primary })
-}
-
-fn column_action(column: String, operation: AlterColumnOperation) -> Result<TableAction, SqlError> {
-    Ok(match operation {
-        AlterColumnOperation::SetNotNull => TableAction::SetNotNull { column, not_null: true },
-        AlterColumnOperation::DropNotNull => TableAction::SetNotNull { column, not_null: false },
-        AlterColumnOperation::SetDefault { value } => {
-            TableAction::SetDefault { column, default: Some(Box::new(value)) }
-        }
-        AlterColumnOperation::DropDefault => TableAction::SetDefault { column, default: None },
-        AlterColumnOperation::SetDataType { data_type, using, had_set: _ } => TableAction::SetType(NewType {
-            column,
-            sql_type: stored_type(&data_type)?,
-            modifier: modifier(&data_type)?,
-            user_type: user_type(&data_type),
-            collation: None,
-            using: using.map(Box::new),
-        }),
-        AlterColumnOperation::AddGenerated { .. } => {
-            return Err(SqlError::unsupported("ALTER COLUMN ... ADD GENERATED among other actions is not supported"));
-        }
-    })
-}
-
-/// Parses CREATE INDEX. Whatever its method, each plain column of the index gets filters.
-pub(crate) fn create_index(create: ast::CreateIndex) -> Result<TableChange, SqlError> {
-    let ast::CreateIndex {
-        name,
-        table_name,
-        unique,
-        if_not_exists,
-        nulls_distinct,
-        concurrently,
-        using: _,
-        columns: _,
-        r#async: _,
-        include: _,
-        with: _,
-        predicate: _,
-        index_options: _,
-        alter_options: _,
-    } = &create;
-    let index = WrittenConstraint::Index {
-        name: name.as_ref().map(object_name).transpose()?.map(|name| name.name),
-        shape: Box::new(IndexShape::of_statement(&create)),
-        is_unique: *unique,
-        nulls_equal: *nulls_distinct == Some(false),
+        return Err(parser.error());
     };
-    let actions = vec![TableAction::AddIndex { index, if_not_exists: *if_not_exists, is_concurrent: *concurrently }];
-    Ok(TableChange { table: object_name(table_name)?, if_exists: false, actions, tag: "CREATE INDEX" })
+    Ok(vec![action])
+}
+
+fn reject_unbuilt_action(parser: &Parser) -> Parsed<()> {
+    let follows = |words: &[&str]| words.iter().enumerate().all(|(ahead, word)| parser.is_word_at(ahead, word));
+    if follows(&["attach", "partition"]) || follows(&["detach", "partition"]) {
+        return Err(unbuilt(PARTITIONING));
+    }
+    if follows(&["inherit"]) || follows(&["no", "inherit"]) {
+        return Err(unbuilt(INHERITANCE));
+    }
+    if UNBUILT_ACTIONS.into_iter().any(follows) {
+        return Err(unbuilt(&format!("ALTER TABLE ... {}", parser.rest_text())));
+    }
+    Ok(())
+}
+
+fn addition(parser: &mut Parser, noun: &str) -> Parsed<TableAction> {
+    if begins_constraint(parser) {
+        return added_constraint(parser);
+    }
+
+    let mut if_not_exists = parser.eat_extension(&["if", "not", "exists", noun], SyntaxExtension::ClauseOrder);
+    if !if_not_exists {
+        parser.eat_word(noun);
+        if_not_exists = parser.eat_words(&["if", "not", "exists"]);
+    }
+    let mut column = new_column(parser)?;
+    column.if_not_exists = if_not_exists;
+    Ok(TableAction::AddColumn(Box::new(column)))
+}
+
+fn removal(parser: &mut Parser, noun: &str) -> Parsed<TableAction> {
+    let is_constraint = !parser.eat_word(noun) && parser.eat_word("constraint");
+    let if_exists = parser.eat_words(&["if", "exists"]);
+    let name = parser.folded_name()?;
+    let cascade = !parser.eat_word("restrict") && parser.eat_word("cascade");
+    Ok(match is_constraint {
+        true => TableAction::DropConstraint { name, if_exists, cascade },
+        false => TableAction::DropColumn { name, if_exists, cascade },
+    })
+}
+
+fn renaming(parser: &mut Parser, noun: &str) -> Parsed<TableAction> {
+    if parser.eat_word("to") || parser.eat_extension(&["as"], SyntaxExtension::OtherSpelling) {
+        if *parser.token_at(1) == Token::Period {
+            parser.require(SyntaxExtension::IdleClause)?;
+        }
+        let name = object_name(&parser.relation_name()?)?;
+        return Ok(TableAction::RenameTable { to: name.name, schema: name.schema });
+    }
+
+    let is_constraint = !parser.eat_word(noun) && parser.eat_word("constraint");
+    let from = parser.folded_name()?;
+    parser.expect_word("to")?;
+    let to = parser.folded_name()?;
+    Ok(if is_constraint { TableAction::RenameConstraint { from, to } } else { TableAction::RenameColumn { from, to } })
+}
+
+/// Reads what follows `ALTER COLUMN name`.
+pub(super) fn column_action(parser: &mut Parser, column: String) -> Parsed<Vec<TableAction>> {
+    let action = if parser.eat_words(&["set", "not", "null"]) {
+        TableAction::SetNotNull { column, not_null: true }
+    } else if parser.eat_words(&["drop", "not", "null"]) {
+        TableAction::SetNotNull { column, not_null: false }
+    } else if parser.eat_words(&["set", "default"]) {
+        TableAction::SetDefault { column, default: Some(Box::new(parser.expression()?)) }
+    } else if parser.eat_words(&["drop", "default"]) {
+        TableAction::SetDefault { column, default: None }
+    } else if parser.eat_word("type") || parser.eat_words(&["set", "data", "type"]) {
+        TableAction::SetType(new_type(parser, column)?)
+    } else if parser.eat_words(&["add", "generated"]) {
+        let is_always = is_generated_always(parser)?;
+        TableAction::AddIdentity { column, is_always, sequence: identity_options(parser)? }
+    } else if parser.eat_words(&["drop", "identity"]) {
+        let change = IdentityChange::Drop { if_exists: parser.eat_words(&["if", "exists"]) };
+        TableAction::AlterIdentity { column, change }
+    } else if parser.eat_words(&["drop", "expression"]) {
+        return Err(unbuilt("ALTER COLUMN ... DROP EXPRESSION"));
+    } else {
+        let changes = identity_changes(parser)?.into_iter();
+        return Ok(changes.map(|change| TableAction::AlterIdentity { column: column.clone(), change }).collect());
+    };
+    Ok(vec![action])
+}
+
+fn new_type(parser: &mut Parser, column: String) -> Result<NewType, SqlError> {
+    let data_type = parser.data_type()?;
+    let collation = if parser.eat_word("collate") { Some(object_name(&parser.relation_name()?)?) } else { None };
+    let using = if parser.eat_word("using") { Some(Box::new(parser.expression()?)) } else { None };
+    Ok(NewType {
+        column,
+        sql_type: stored_type(&data_type)?,
+        modifier: modifier(&data_type)?,
+        user_type: user_type(&data_type),
+        collation,
+        using,
+    })
+}
+
+/// One or more of `SET GENERATED ...`, `SET option` and `RESTART`.
+fn identity_changes(parser: &mut Parser) -> Parsed<Vec<IdentityChange>> {
+    let mut changes = Vec::new();
+    let mut options: Option<SequenceChange> = None;
+    loop {
+        if parser.eat_words(&["set", "generated", "always"]) {
+            changes.push(IdentityChange::SetAlways(true));
+        } else if parser.eat_words(&["set", "generated", "by", "default"]) {
+            changes.push(IdentityChange::SetAlways(false));
+        } else {
+            if parser.keyword() != K::RESTART && !parser.eat_word("set") {
+                if options.is_none() {
+                    return Err(parser.error());
+                }
+                parser.require(SyntaxExtension::MissingWord)?;
+            }
+            read_sequence_option(parser, options.get_or_insert_default())?;
+        }
+
+        if parser.is_end() || parser.is(&Token::Comma) {
+            changes.extend(options.map(IdentityChange::Options));
+            return Ok(changes);
+        }
+    }
 }

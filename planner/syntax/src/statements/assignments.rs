@@ -4,9 +4,9 @@ use meridian_planner_base::error::SqlError;
 use meridian_proto::sqlstate::SYNTAX_ERROR;
 use sqlparser::ast::{self, AccessExpr, Expr};
 
+use crate::extra_nodes::{TargetItem, is_star};
 use crate::name::identifier;
 pub use crate::parts::writes::AssignedColumn;
-use crate::spellings::SUBSCRIPTED;
 
 pub enum SetItem<'a> {
     Value(AssignedColumn, &'a Expr),
@@ -16,26 +16,23 @@ pub enum SetItem<'a> {
 
 impl AssignedColumn {
     pub(crate) fn try_new(written: &ast::ObjectName) -> Result<Self, SqlError> {
-        let mut parts = written.0.iter().filter_map(|part| part.as_ident());
-        let name = parts.next().map(identifier).ok_or_else(|| SqlError::new(SYNTAX_ERROR, "a column has no name"))?;
-        Ok(Self { name, path: parts.map(|field| AccessExpr::Dot(Expr::Identifier(field.clone()))).collect() })
+        let TargetItem::Column(name, path) = TargetItem::of(written) else {
+            return Err(SqlError::new(SYNTAX_ERROR, "a column has no name"));
+        };
+        if path.iter().any(|step| matches!(step, AccessExpr::Dot(Expr::Identifier(field)) if is_star(field))) {
+            return Err(SqlError::unsupported("row expansion via \"*\" is not supported here"));
+        }
+        Ok(Self { name: identifier(name), path: path.to_vec() })
     }
 }
 
 pub fn set_items(assignments: &[ast::Assignment]) -> Result<Vec<SetItem<'_>>, SqlError> {
     let mut items = Vec::with_capacity(assignments.len());
-    let mut subscripts = Vec::new();
     for ast::Assignment { target, value } in assignments {
         match target {
-            ast::AssignmentTarget::ColumnName(name) => match (AssignedColumn::try_new(name)?, value) {
-                (column, Expr::CompoundFieldAccess { access_chain, root: _ }) if column.name == SUBSCRIPTED => {
-                    subscripts.clone_from(access_chain);
-                }
-                (mut column, _) => {
-                    column.path.append(&mut subscripts);
-                    items.push(SetItem::Value(column, value));
-                }
-            },
+            ast::AssignmentTarget::ColumnName(name) => {
+                items.push(SetItem::Value(AssignedColumn::try_new(name)?, value));
+            }
             ast::AssignmentTarget::Tuple(names) => {
                 let columns = names.iter().map(AssignedColumn::try_new).collect::<Result<Vec<_>, _>>()?;
                 match listed_values(value)? {

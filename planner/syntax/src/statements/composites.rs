@@ -2,64 +2,55 @@
 
 use meridian_planner_base::error::SqlError;
 use meridian_proto::sqlstate::SYNTAX_ERROR;
-use sqlparser::ast;
-use sqlparser::keywords::Keyword;
-use sqlparser::tokenizer::{Token, TokenWithSpan};
+use sqlparser::tokenizer::Token;
 
-use super::alter_table::{TypeCollations, alter_table};
-use super::columns::create_table;
-use super::domains::within;
+use super::alter_table::table_action;
+use super::columns::{NewColumn, new_column};
+use crate::leniency::SyntaxExtension;
+use crate::parser::{Parsed, Parser, TextOrigin, read_all};
 use crate::parts::objects::{NewObject, ObjectChange};
 use crate::parts::table_changes::TableAction;
-use crate::spellings::keyword;
+use crate::parts::tables::CreateTable;
 use crate::tokens::TokenCursor;
 
 /// The list after `CREATE TYPE name AS`.
-pub(crate) fn attributes(cursor: &TokenCursor) -> Result<NewObject, SqlError> {
-    let ast::Statement::CreateTable(table) = within(cursor, "CREATE TABLE t", "")? else { return Err(cursor.error()) };
-    let is_list = table.query.is_none();
-    let table = create_table(&table)?;
-    let has_only_types =
-        table.constraints.is_empty() && table.values.is_empty() && table.columns.iter().all(|column| !column.not_null);
-    if is_list && has_only_types { Ok(NewObject::Composite(Box::new(table))) } else { Err(only_types()) }
+pub(crate) fn attributes(cursor: &mut TokenCursor) -> Result<NewObject, SqlError> {
+    let columns = read_all(TextOrigin::Client, cursor, |parser| {
+        parser.parenthesized(|parser| if parser.is(&Token::RParen) { Ok(Vec::new()) } else { parser.list(new_column) })
+    })?;
+    if !columns.iter().all(has_only_type) {
+        return Err(only_types());
+    }
+    Ok(NewObject::Composite(Box::new(CreateTable::of_type(columns)?)))
 }
 
 /// ADD, DROP, ALTER and RENAME ATTRIBUTE.
 pub(crate) fn attribute_changes(cursor: &mut TokenCursor) -> Result<ObjectChange, SqlError> {
-    let mut tokens: Vec<TokenWithSpan> = Vec::new();
-    let mut begins_action = true;
-    while let Some(token) = cursor.rest().first() {
-        let is_drop = tokens
-            .iter()
-            .rev()
-            .take_while(|next| next.token != Token::Comma)
-            .last()
-            .is_some_and(|first| keyword(first) == Keyword::DROP);
-        let is_name = tokens.last().is_some_and(|last| matches!(keyword(last), Keyword::TO | Keyword::TYPE));
-        let ends_action = !is_name && cursor.rest().get(1).is_none_or(|next| next.token == Token::Comma);
-        // CASCADE of the other actions concerns only tables that are defined by a type.
-        if is_drop || !ends_action || !(cursor.is_word("cascade") || cursor.is_word("restrict")) {
-            tokens.push(token.clone());
-        }
-        if begins_action && cursor.is_word_at(1, "attribute") {
-            tokens.push(TokenWithSpan::new(Token::make_keyword("COLUMN"), cursor.rest()[1].span));
-            cursor.skip(1);
-        }
-        begins_action = token.token == Token::Comma;
-        cursor.skip(1);
-    }
-    let (collations, tokens) = TypeCollations::split(&TokenCursor::new(cursor.text, &tokens))?;
-    let ast::Statement::AlterTable(alter) = within(&TokenCursor::new(cursor.text, &tokens), "ALTER TABLE t", "")?
-    else {
-        return Err(only_types());
-    };
-    let actions = collations.add_to(alter_table(alter)?).actions;
+    let actions = read_all(TextOrigin::Client, cursor, |parser| parser.list(attribute_change))?.concat();
     let is_allowed = |action: &TableAction| match action {
-        TableAction::AddColumn(new) => !new.column.not_null && new.constraints.is_empty() && new.value.is_none(),
+        TableAction::AddColumn(new) => has_only_type(new),
         TableAction::SetType(new) => new.using.is_none(),
         other => matches!(other, TableAction::DropColumn { .. } | TableAction::RenameColumn { .. }),
     };
     if actions.iter().all(is_allowed) { Ok(ObjectChange::Attributes(actions)) } else { Err(only_types()) }
+}
+
+fn attribute_change(parser: &mut Parser) -> Parsed<Vec<TableAction>> {
+    if !parser.is_word_at(1, "attribute") {
+        parser.require(SyntaxExtension::MissingWord)?;
+    }
+    let is_drop = parser.is_word("drop");
+    let actions = table_action(parser, "attribute")?;
+
+    // CASCADE of the other actions concerns only tables that are defined by a type.
+    if !is_drop && !parser.eat_word("cascade") {
+        parser.eat_word("restrict");
+    }
+    Ok(actions)
+}
+
+fn has_only_type(new: &NewColumn) -> bool {
+    !new.column.not_null && new.constraints.is_empty() && new.value.is_none()
 }
 
 fn only_types() -> SqlError {

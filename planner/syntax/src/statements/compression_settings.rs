@@ -1,22 +1,23 @@
-//! `ALTER TABLE ... SET (timescaledb.compress ...)`. sqlparser knows no dotted options, so the statement is read token
-//! by token. The options' values are read as in TimescaleDB: as lists of GROUP BY and ORDER BY.
+//! ALTER TABLE as a whole, and its `SET (timescaledb.compress ...)`. The options' values are read as in TimescaleDB: as
+//! lists of GROUP BY and ORDER BY.
 
 use meridian_planner_base::error::SqlError;
 use meridian_proto::compression::{CompressionChange, OrderByName};
 use meridian_proto::sqlstate::{AMBIGUOUS_FUNCTION, INVALID_PARAMETER_VALUE, SYNTAX_ERROR};
-use sqlparser::ast;
-use sqlparser::tokenizer::{Token, TokenWithSpan};
+use sqlparser::tokenizer::Token;
 
+use super::alter_table::table_action;
 use super::hypertable::chunk_interval;
-use super::tuning::{self, tuning_action};
-use super::{alter_table, in_sync_min};
+use super::in_sync_min;
+use super::tuning::tuning_action;
 use crate::ignored_clauses::note_ignored;
-use crate::name::QualifiedName;
+use crate::leniency::SyntaxExtension;
+use crate::name::object_name;
+use crate::parser::{Parser, TextOrigin, read_all};
 use crate::parts::hypertables::{AlterCompression, CompressionOptions};
 use crate::parts::table_changes::{TableAction, TableChange};
 use crate::statement::Statement;
 use crate::tokens::{TokenCursor, tokenize};
-use crate::trees::parse_sql;
 
 const NAMESPACE: &str = "timescaledb";
 
@@ -44,49 +45,89 @@ impl StorageParameter {
     }
 }
 
-/// Reads a statement from the word ALTER on.
+/// An item of the list of an ALTER TABLE.
+enum WrittenAction {
+    Changes(Vec<TableAction>),
+    /// An action without effect, with the column that it names.
+    Tuning(Option<String>),
+    Options {
+        written: Vec<StorageParameter>,
+        is_reset: bool,
+    },
+}
+
+/// Reads a statement after the words ALTER TABLE.
 pub(crate) fn alter_table(cursor: &mut TokenCursor) -> Result<Statement, SqlError> {
-    let all = cursor.rest();
-    cursor.skip(2);
-    let if_exists = cursor.eat_words(&["if", "exists"]);
-    let _ = cursor.eat_word("only");
-    let (schema, name) = cursor.qualified()?;
-    let _ = cursor.eat(&Token::Mul);
-    let table = QualifiedName { schema, name };
-    if let Some(statement) = with_tuning(cursor, all, &table, if_exists)? {
-        return Ok(statement);
-    }
-    if let Some(action) = alter_table::single_action(cursor)? {
-        cursor.expect_end()?;
-        return Ok(Statement::AlterTable(
-            TableChange { table, if_exists, actions: vec![action], tag: "ALTER TABLE" }.into(),
-        ));
+    let (table, if_exists, written) = read_all(TextOrigin::Client, cursor, |parser| {
+        let if_exists = parser.eat_words(&["if", "exists"]);
+        let table = object_name(&parser.table_name()?.0)?;
+        parser.skip_cluster()?;
+        Ok((table, if_exists, written_actions(parser)?))
+    })?;
+
+    let mut actions = Vec::new();
+    let mut tuned_columns = Vec::new();
+    let mut option_lists = Vec::new();
+    for action in written {
+        match action {
+            WrittenAction::Changes(changes) => actions.extend(changes),
+            WrittenAction::Tuning(column) => tuned_columns.extend(column),
+            WrittenAction::Options { written, is_reset } => option_lists.push((written, is_reset)),
+        }
     }
 
-    let resets = cursor.is_word("reset");
-    if !(resets || cursor.is_word("set")) || cursor.rest().get(1).map(|token| &token.token) != Some(&Token::LParen) {
-        let (collations, actions) = alter_table::TypeCollations::split(cursor)?;
-        let head = &all[..all.len() - cursor.rest().len()];
-        return match parse_sql(cursor.text, &[head, &actions].concat())? {
-            ast::Statement::AlterTable(alter) => {
-                Ok(Statement::AlterTable(collations.add_to(alter_table::alter_table(alter)?).into()))
-            }
-            _ => Err(cursor.error()),
+    if let Some((written, is_reset)) = option_lists.pop() {
+        if !option_lists.is_empty() || !actions.is_empty() {
+            return Err(SqlError::unsupported("ALTER TABLE with several actions is not supported"));
+        }
+        let Some(count) = new_in_sync_min(&written, is_reset)? else {
+            let options = compression_options(written, is_reset)?;
+            return Ok(Statement::AlterCompression(AlterCompression { table, if_exists, options }.into()));
         };
+        actions.push(TableAction::SetInSyncMin(count));
     }
-    cursor.skip(2);
-    let definitions = definitions(cursor)?;
-    if cursor.peek() == Some(&Token::Comma) {
-        return Err(SqlError::unsupported("ALTER TABLE with several actions is not supported"));
-    }
-    cursor.expect_end()?;
 
-    if let Some(count) = new_in_sync_min(&definitions, resets)? {
-        let actions = vec![TableAction::SetInSyncMin(count)];
-        return Ok(Statement::AlterTable(TableChange { table, if_exists, actions, tag: "ALTER TABLE" }.into()));
+    // Without actions, only the table and its owner are checked.
+    actions.extend(tuned_columns.into_iter().map(|column| TableAction::TuneColumn { column }));
+    Ok(Statement::AlterTable(TableChange { table, if_exists, actions, tag: "ALTER TABLE" }.into()))
+}
+
+fn written_actions(parser: &mut Parser) -> Result<Vec<WrittenAction>, SqlError> {
+    let mut actions = Vec::new();
+    loop {
+        // In PostgreSQL these two are statements of their own.
+        let stands_alone = parser.is_word("rename") || (parser.is_word("set") && parser.is_word_at(1, "schema"));
+        if stands_alone && !actions.is_empty() {
+            parser.require(SyntaxExtension::ClauseOrder)?;
+        }
+        actions.push(written_action(parser)?);
+
+        if !parser.is(&Token::Comma) {
+            return Ok(actions);
+        }
+        if stands_alone {
+            parser.require(SyntaxExtension::ClauseOrder)?;
+        }
+        parser.skip(1);
     }
-    let options = compression_options(definitions, resets)?;
-    Ok(Statement::AlterCompression(AlterCompression { table, if_exists, options }.into()))
+}
+
+fn written_action(parser: &mut Parser) -> Result<WrittenAction, SqlError> {
+    if let Some(column) = tuning_action(parser)? {
+        return Ok(WrittenAction::Tuning(column));
+    }
+    let is_reset = parser.is_word("reset");
+    if !(is_reset || parser.is_word("set")) || *parser.token_at(1) != Token::LParen {
+        return table_action(parser, "column").map(WrittenAction::Changes);
+    }
+
+    parser.skip(2);
+    let written = definitions(parser)?;
+    if written.iter().all(StorageParameter::tunes_heap) {
+        note_ignored("a storage parameter");
+        return Ok(WrittenAction::Tuning(None));
+    }
+    Ok(WrittenAction::Options { written, is_reset })
 }
 
 /// The minimum of in-sync replicas after a SET or RESET; `None` if its options are others.
@@ -101,49 +142,6 @@ fn new_in_sync_min(definitions: &[StorageParameter], is_reset: bool) -> Result<O
         (true, None) => Ok(Some(1)),
         (false, value) => in_sync_min::parse(value.as_deref().unwrap_or("true")).map(Some),
     }
-}
-
-/// Reads an ALTER TABLE of which some actions only tune; `None` if none does. `cursor` stands before the actions, and
-/// `all` is the whole statement.
-fn with_tuning(
-    cursor: &TokenCursor,
-    all: &[TokenWithSpan],
-    table: &QualifiedName,
-    if_exists: bool,
-) -> Result<Option<Statement>, SqlError> {
-    let head = &all[..all.len() - cursor.rest().len()];
-    let (mut others, mut actions, mut tunes) = (Vec::new(), Vec::new(), false);
-    for tokens in tuning::actions(cursor.rest()) {
-        match tuning_action(&mut TokenCursor::new(cursor.text, tokens))? {
-            Some(column) => actions.extend(column.map(|column| TableAction::TuneColumn { column })),
-            None if tunes_heap(&mut TokenCursor::new(cursor.text, tokens)) => note_ignored("a storage parameter"),
-            None => {
-                others.push(tokens);
-                continue;
-            }
-        }
-        tunes = true;
-    }
-    if !tunes {
-        return Ok(None);
-    }
-    if !others.is_empty() {
-        let rest = [head, &others.join(&TokenWithSpan::wrap(Token::Comma))].concat();
-        match alter_table(&mut TokenCursor::new(cursor.text, &rest))? {
-            Statement::AlterTable(change) => actions.splice(..0, change.actions.iter().cloned()).for_each(drop),
-            other => return Ok(Some(other)),
-        }
-    }
-    // Without actions, only the table and its owner are checked.
-    Ok(Some(Statement::AlterTable(TableChange { table: table.clone(), if_exists, actions, tag: "ALTER TABLE" }.into())))
-}
-
-/// Whether an action is a SET or RESET of nothing but PostgreSQL's storage parameters.
-fn tunes_heap(cursor: &mut TokenCursor) -> bool {
-    (cursor.eat_word("set") || cursor.eat_word("reset"))
-        && cursor.eat(&Token::LParen)
-        && definitions(cursor).is_ok_and(|all| all.iter().all(StorageParameter::tunes_heap))
-        && cursor.is_end()
 }
 
 /// Reads the options up to the closing parenthesis.
@@ -347,6 +345,7 @@ pub(crate) fn column_list<T>(text: &str, one: impl Fn(&mut TokenCursor) -> Resul
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::name::QualifiedName;
     use crate::parse::parse;
 
     fn alter(sql: &str) -> AlterCompression {

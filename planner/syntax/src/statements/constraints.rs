@@ -1,25 +1,21 @@
-//! PRIMARY KEY, UNIQUE, CHECK and REFERENCES, as written for columns and tables.
+//! The columns in the stored expressions of constraints and indexes, and SET CONSTRAINTS.
 
 use std::collections::BTreeSet;
 use std::ops::ControlFlow;
 
 use meridian_hyperfunctions::quote_identifier;
 use meridian_planner_base::error::SqlError;
-use meridian_proto::constraint::{ConstraintTiming, KeyConstraint, ReferenceAction};
-use meridian_proto::sqlstate::SYNTAX_ERROR;
-use sqlparser::ast::{self, ColumnOption, TableConstraint};
+use meridian_proto::constraint::KeyConstraint;
+use sqlparser::ast;
 use sqlparser::tokenizer::Token;
 
-use super::indexes::plain_column;
-use crate::ignored_clauses::ignore;
-use crate::name::{QualifiedName, ident, identifier, object_name};
+use crate::name::{QualifiedName, ident, identifier};
 use crate::parts::constraints::IndexShape;
 pub use crate::parts::constraints::{ConstraintSpec, SpecKind, WrittenConstraint};
 use crate::printing::sql_text;
-use crate::spellings::SET_COLUMNS;
 use crate::statement::Statement;
 use crate::tokens::{TokenCursor, offset_of, slice, tokenize};
-use crate::trees::{bare, parse_expression};
+use crate::trees::parse_expression;
 use crate::type_names::field_places;
 use crate::walk::{visit_expressions, visit_expressions_mut};
 
@@ -117,136 +113,4 @@ fn renamed_words(text: &str, from: &str, to: &str) -> Result<String, SqlError> {
     }
     made.push_str(&text[copied..]);
     Ok(made)
-}
-
-/// `None` if a column's option is no constraint.
-pub(crate) fn of_column(column: &str, option: &ast::ColumnOptionDef) -> Result<Option<WrittenConstraint>, SqlError> {
-    let ast::ColumnOptionDef { name, option } = option;
-    let name = name.as_ref().map(identifier);
-    let spec = match option {
-        ColumnOption::PrimaryKey(key) => primary_key(key)?,
-        ColumnOption::Unique(key) => unique_key(key)?,
-        ColumnOption::ForeignKey(key) => foreign_key(key)?,
-        ColumnOption::Check(condition) => return Ok(Some(check(name, condition))),
-        _ => return Ok(None),
-    };
-    Ok(Some(WrittenConstraint::OfColumns(ConstraintSpec { name, columns: vec![column.to_owned()], ..spec })))
-}
-
-pub(crate) fn of_table(constraint: &TableConstraint) -> Result<WrittenConstraint, SqlError> {
-    match constraint {
-        TableConstraint::PrimaryKey(key) => primary_key(key).map(WrittenConstraint::OfColumns),
-        TableConstraint::Unique(key) => unique_key(key).map(WrittenConstraint::OfColumns),
-        TableConstraint::ForeignKey(key) => foreign_key(key).map(WrittenConstraint::OfColumns),
-        TableConstraint::Check(condition) => Ok(check(None, condition)),
-        TableConstraint::Exclude(_) => Err(SqlError::unsupported("EXCLUDE constraints are not supported")
-            .with_hint("Use a unique key for equal values, and a trigger for ranges that must not overlap.")),
-        other => Err(SqlError::unsupported(format!("constraint {other} is not supported"))),
-    }
-}
-
-fn check(option_name: Option<String>, check: &ast::CheckConstraint) -> WrittenConstraint {
-    let ast::CheckConstraint { name, expr, no_inherit: _, enforced: _ } = check;
-    WrittenConstraint::Check { name: name.as_ref().map(identifier).or(option_name), condition: Box::new(bare(expr)) }
-}
-
-fn primary_key(key: &ast::PrimaryKeyConstraint) -> Result<ConstraintSpec, SqlError> {
-    let ast::PrimaryKeyConstraint {
-        name,
-        columns,
-        characteristics,
-        index_name: _,
-        index_type: _,
-        include: _,
-        index_options: _,
-    } = key;
-    check_characteristics(characteristics.as_ref())?;
-    let kind = SpecKind::Key(KeyConstraint { is_primary: true, ..KeyConstraint::default() });
-    Ok(ConstraintSpec { name: name.as_ref().map(identifier), columns: plain_columns(columns)?, kind })
-}
-
-fn unique_key(key: &ast::UniqueConstraint) -> Result<ConstraintSpec, SqlError> {
-    let ast::UniqueConstraint {
-        name,
-        columns,
-        characteristics,
-        nulls_distinct,
-        index_name: _,
-        index_type_display: _,
-        index_type: _,
-        include: _,
-        index_options: _,
-    } = key;
-    check_characteristics(characteristics.as_ref())?;
-    let kind = SpecKind::Key(KeyConstraint {
-        nulls_equal: *nulls_distinct == ast::NullsDistinctOption::NotDistinct,
-        ..KeyConstraint::default()
-    });
-    Ok(ConstraintSpec { name: name.as_ref().map(identifier), columns: plain_columns(columns)?, kind })
-}
-
-/// Columns of a PRIMARY KEY or UNIQUE constraint. Expressions are rejected.
-fn plain_columns(columns: &[ast::IndexColumn]) -> Result<Vec<String>, SqlError> {
-    let column = |column: &ast::IndexColumn| {
-        let rejected =
-            || SqlError::unsupported(format!("keys over the expression {} are not supported", column.column.expr));
-        plain_column(column).ok_or_else(rejected)
-    };
-    columns.iter().map(column).collect()
-}
-
-fn foreign_key(key: &ast::ForeignKeyConstraint) -> Result<ConstraintSpec, SqlError> {
-    let ast::ForeignKeyConstraint {
-        name,
-        columns,
-        foreign_table,
-        referred_columns,
-        on_delete,
-        on_update,
-        match_kind,
-        characteristics,
-        index_name: _,
-    } = key;
-    let is_deferred =
-        characteristics.as_ref().is_some_and(|given| given.initially == Some(ast::DeferrableInitial::Deferred));
-    let is_deferrable = characteristics.as_ref().and_then(|given| given.deferrable).unwrap_or(is_deferred);
-    if is_deferred && !is_deferrable {
-        return Err(SqlError::new(SYNTAX_ERROR, "constraint declared INITIALLY DEFERRED must be DEFERRABLE"));
-    }
-    // For a single column, all kinds of MATCH mean the same.
-    if columns.len() > 1 && *match_kind == Some(ast::ConstraintReferenceMatchKind::Partial) {
-        return Err(SqlError::unsupported("MATCH PARTIAL not yet implemented"));
-    }
-    let mut parts = foreign_table.0.split(|part| part.as_ident().is_some_and(|ident| ident.value == SET_COLUMNS));
-    let (table, set) = (parts.next().unwrap_or_default(), parts.next().unwrap_or_default());
-    let kind = SpecKind::Foreign {
-        table: object_name(&ast::ObjectName(table.to_vec()))?,
-        is_full: *match_kind == Some(ast::ConstraintReferenceMatchKind::Full),
-        set_on_delete: set.iter().filter_map(ast::ObjectNamePart::as_ident).map(identifier).collect(),
-        columns: referred_columns.iter().map(identifier).collect(),
-        on_delete: action(*on_delete),
-        on_update: action(*on_update),
-        timing: ConstraintTiming { is_deferrable, is_deferred },
-    };
-    Ok(ConstraintSpec { name: name.as_ref().map(identifier), columns: columns.iter().map(identifier).collect(), kind })
-}
-
-fn action(action: Option<ast::ReferentialAction>) -> ReferenceAction {
-    match action {
-        None | Some(ast::ReferentialAction::NoAction) => ReferenceAction::NoAction,
-        Some(ast::ReferentialAction::Restrict) => ReferenceAction::Restrict,
-        Some(ast::ReferentialAction::Cascade) => ReferenceAction::Cascade,
-        Some(ast::ReferentialAction::SetNull) => ReferenceAction::SetNull,
-        Some(ast::ReferentialAction::SetDefault) => ReferenceAction::SetDefault,
-    }
-}
-
-/// Rejects INITIALLY DEFERRED, since a key is checked at the end of each statement.
-pub(super) fn check_characteristics(written: Option<&ast::ConstraintCharacteristics>) -> Result<(), SqlError> {
-    let Some(ast::ConstraintCharacteristics { deferrable, initially, enforced: _ }) = written else { return Ok(()) };
-    if *initially == Some(ast::DeferrableInitial::Deferred) {
-        return Err(SqlError::unsupported("keys that are INITIALLY DEFERRED are not supported"));
-    }
-    ignore(&[(*deferrable == Some(true), "DEFERRABLE of a unique key")]);
-    Ok(())
 }

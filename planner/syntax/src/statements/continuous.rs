@@ -107,7 +107,7 @@ fn create(cursor: &mut TokenCursor) -> Result<Statement, SqlError> {
 }
 
 fn alter(cursor: &mut TokenCursor) -> Result<ContinuousStatement, SqlError> {
-    let from_name = cursor.rest();
+    let mut from_name = cursor.clone();
     let if_exists = cursor.eat_words(&["if", "exists"]);
     let name = qualified(cursor)?;
     let has_list = cursor.rest().get(1).is_some_and(|next| next.token == Token::LParen);
@@ -117,7 +117,7 @@ fn alter(cursor: &mut TokenCursor) -> Result<ContinuousStatement, SqlError> {
         let compression = Some(compression_options(options(cursor)?, true)?);
         cursor.expect_end().map(|()| AggregateChange::Options { is_real_time: None, compression })?
     } else {
-        actions(cursor.text, from_name)?
+        actions(&mut from_name)?
     };
     Ok(ContinuousStatement::Alter { name, if_exists, change })
 }
@@ -136,9 +136,8 @@ fn changed_options(cursor: &mut TokenCursor) -> Result<AggregateChange, SqlError
 }
 
 /// Reads the actions as those of ALTER TABLE, which have the same syntax.
-fn actions(text: &str, from_name: &[TokenWithSpan]) -> Result<AggregateChange, SqlError> {
-    let head = ["ALTER", "TABLE"].map(|word| TokenWithSpan::wrap(Token::make_keyword(word)));
-    match alter_table(&mut TokenCursor::new(text, &[&head[..], from_name].concat()))? {
+fn actions(from_name: &mut TokenCursor) -> Result<AggregateChange, SqlError> {
+    match alter_table(from_name)? {
         Statement::AlterTable(change) => Ok(AggregateChange::Actions(change.actions.clone())),
         _ => Err(SqlError::unsupported("this form of ALTER MATERIALIZED VIEW is not supported")),
     }

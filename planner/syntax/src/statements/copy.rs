@@ -14,9 +14,10 @@ use sqlparser::tokenizer::Token;
 use super::writes::{classify, has_write, returns_rows};
 use crate::ignored_clauses::{ignore, note_ignored};
 use crate::name::QualifiedName;
+use crate::parser::{Parser, TextOrigin, read_all};
 use crate::statement::{CopyFrom, CopySource, CopyTo, Statement};
 use crate::tokens::TokenCursor;
-use crate::trees::{columns_query, parse_sql, parse_within};
+use crate::trees::{columns_query, parse_sql};
 
 /// Reads a statement after the word COPY.
 pub(crate) fn parse_copy(cursor: &mut TokenCursor) -> Result<Statement, SqlError> {
@@ -113,14 +114,8 @@ fn parse_condition(cursor: &mut TokenCursor) -> Result<Option<Arc<ast::Expr>>, S
     if !cursor.eat_word("where") {
         return cursor.expect_end().map(|()| None);
     }
-    // Within parentheses no further clause may follow, unless the condition closes them.
-    if TokenCursor::new(cursor.text, cursor.rest()).up_to_close().is_err()
-        && let ast::Statement::Query(query) = parse_within(cursor.text, "SELECT 1 WHERE (", cursor.rest(), ")")?
-        && let ast::SetExpr::Select(select) = *query.body
-    {
-        return Ok(select.selection.map(Arc::new));
-    }
-    Err(cursor.error())
+    let condition = read_all(TextOrigin::Client, cursor, Parser::expression)?;
+    Ok(Some(Arc::new(condition)))
 }
 
 fn parse_columns(cursor: &mut TokenCursor) -> Result<Vec<String>, SqlError> {

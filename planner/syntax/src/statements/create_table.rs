@@ -1,65 +1,148 @@
-//! Parses CREATE TABLE in all its forms. sqlparser reads the columns and the query; the clauses around them are read
-//! here.
+//! Parses CREATE TABLE in all its forms.
 
 use meridian_planner_base::error::SqlError;
+use meridian_proto::continuous::INTERNAL;
 use meridian_proto::sqlstate::INVALID_TABLE_DEFINITION;
-use sqlparser::ast;
 use sqlparser::tokenizer::{Token, TokenWithSpan};
 
-use super::columns::create_table;
+use super::columns::{new_column, user_type};
 use super::execute::parse_execute;
+use super::foreign_table_clauses::skip_foreign_clauses;
 use super::table_options;
+use super::written_constraints::{begins_constraint, constraint_name, table_constraint};
 use crate::ignored_clauses::{ignore, note_ignored};
+use crate::leniency::SyntaxExtension;
 use crate::name::{QualifiedName, TEMPORARY};
+use crate::parser::{Parser, TextOrigin, read, read_all};
 use crate::parts::tables::{CreateTable, CreateTableAs, LikeClause, OnCommit};
 use crate::statement::Statement;
 use crate::tokens::TokenCursor;
-use crate::trees::{parse_query, parse_sql};
+use crate::trees::parse_query;
+use crate::unbuilt::{INHERITANCE, INSTEAD_OF_DUMP, PARTITIONING, unbuilt};
 
-pub(crate) fn parse_create_table(cursor: &mut TokenCursor) -> Result<Statement, SqlError> {
-    let (text, (all, has_rows)) = (cursor.text, without_data(cursor.rest()));
-    let mut cursor = TokenCursor::new(text, &all[1..]);
-    ignore(&[(cursor.is_word("global"), "GLOBAL"), (cursor.is_word("unlogged"), "UNLOGGED")]);
-    let _ = cursor.eat_word("global") || cursor.eat_word("local") || cursor.eat_word("unlogged");
-    let is_temporary = cursor.eat_word("temporary") || cursor.eat_word("temp");
-    let from_table = cursor.rest();
-    cursor.expect_word("table")?;
+pub(crate) fn parse_create_table(start: &TokenCursor) -> Result<Statement, SqlError> {
+    let (tokens, has_rows) = without_data(start.rest());
+    let mut cursor = TokenCursor::new(start.text, &tokens[1..]);
+    let is_temporary = persistence(&mut cursor)?;
     let if_not_exists = cursor.eat_words(&["if", "not", "exists"]);
     let (schema, name) = cursor.qualified()?;
     let table = placed(QualifiedName { schema, name }, is_temporary)?;
-    let head = &from_table[..from_table.len() - cursor.rest().len()];
-    let from_list = cursor.rest();
-    let inside = if cursor.eat(&Token::LParen) { cursor.up_to_close()? } else { &[] };
-    let mut list = from_list[..from_list.len() - cursor.rest().len()].to_vec();
+    read(&mut cursor, Parser::skip_cluster)?;
+
+    // Only the words after the list tell whether it has definitions or mere names.
+    let mut list = cursor.clone();
+    let has_list = cursor.eat(&Token::LParen);
+    let inside = if has_list { cursor.up_to_close()? } else { &[] };
+    reject_unbuilt_forms(&mut cursor, &table)?;
+
     ignore(&[(cursor.eat_words(&["using", "heap"]), "USING heap")]);
     // No table has OIDs.
     cursor.eat_words(&["without", "oids"]);
-    let options = table_options::read(&mut cursor)?;
-    let (mut elements, on_commit) = (TokenCursor::new(text, inside), on_commit(&mut cursor, &table)?);
+    let options =
+        if cursor.is_word_at(1, "serdeproperties") { Default::default() } else { table_options::read(&mut cursor)? };
+    let on_commit = on_commit(&mut cursor, &table)?;
     // Data nodes place their files themselves.
     if cursor.eat_word("tablespace") {
         note_ignored("TABLESPACE");
         cursor.identifier()?;
     }
-    if options.is_empty() && cursor.eat_word("as") {
-        let columns = column_names(&mut elements)?;
+
+    if cursor.eat_word("as") {
+        if !options.is_empty() {
+            return Err(SqlError::unsupported("this form of CREATE TABLE AS is not supported"));
+        }
+        let columns = if has_list { column_names(&mut TokenCursor::new(cursor.text, inside))? } else { Vec::new() };
         let create = CreateTableAs { table, columns, query: (), has_rows, on_commit, if_not_exists };
         if cursor.eat_word("execute") {
             return parse_execute(&mut cursor, Some(create));
         }
-        return Ok(Statement::CreateTableAs(create.with_query(parse_query(text, cursor.rest())?).into()));
+        return Ok(Statement::CreateTableAs(create.with_query(parse_query(cursor.text, cursor.rest())?).into()));
     }
-    ignore(&[(!has_rows, "WITH NO DATA without a query")]);
-    let like = like(&mut elements)?;
-    if like.is_some() {
-        list.drain(1..=inside.len() - elements.rest().len());
+
+    let create = CreateTable { table, on_commit, options, if_not_exists, ..read(&mut list, elements)? };
+    read_all(TextOrigin::Client, &mut cursor, skip_foreign_clauses)?;
+    if tokens.len() < start.rest().len() {
+        SyntaxExtension::IdleClause.note();
+        ignore(&[(!has_rows, "WITH NO DATA without a query")]);
     }
-    match parse_sql(text, &[&all[..1], head, &list, cursor.rest()].concat())? {
-        ast::Statement::CreateTable(create) if create.query.is_none() => {
-            Ok(Statement::CreateTable(CreateTable { table, like, on_commit, options, ..create_table(&create)? }.into()))
+    if is_dumped_chunk(&create) {
+        return Err(chunk_as_table());
+    }
+    Ok(Statement::CreateTable(create.into()))
+}
+
+/// Reads the words up to and with TABLE, and returns whether the table is temporary.
+fn persistence(cursor: &mut TokenCursor) -> Result<bool, SqlError> {
+    ignore(&[(cursor.is_word("global"), "GLOBAL"), (cursor.is_word("unlogged"), "UNLOGGED")]);
+    let has_scope = cursor.eat_word("global") || cursor.eat_word("local");
+    let is_unlogged = !has_scope && cursor.eat_word("unlogged");
+    let is_temporary = cursor.eat_word("temporary") || cursor.eat_word("temp");
+    if (has_scope && !is_temporary) || (is_unlogged && is_temporary) {
+        SyntaxExtension::IdleClause.note();
+    }
+    cursor.expect_word("table").map(|()| is_temporary)
+}
+
+fn reject_unbuilt_forms(cursor: &mut TokenCursor, table: &QualifiedName) -> Result<(), SqlError> {
+    if cursor.eat_word("inherits") {
+        return Err(if is_internal(table) { chunk_as_table() } else { unbuilt(INHERITANCE) });
+    }
+    if cursor.eat_words(&["partition", "by"]) || cursor.eat_words(&["partition", "of"]) {
+        return Err(unbuilt(PARTITIONING));
+    }
+    if cursor.eat_word("of") {
+        return Err(unbuilt("CREATE TABLE ... OF"));
+    }
+    Ok(())
+}
+
+/// The columns and constraints, with their parentheses.
+fn elements(parser: &mut Parser) -> Result<CreateTable, SqlError> {
+    let mut table = CreateTable::default();
+    parser.expect(&Token::LParen)?;
+    if parser.eat(&Token::RParen) {
+        return Ok(table);
+    }
+
+    // The constraints of columns come first, whatever their place in the list.
+    let mut own_constraints = Vec::new();
+    table.like = like(parser)?;
+    let mut has_more = table.like.is_none() || parser.eat(&Token::Comma);
+    while has_more {
+        if begins_constraint(parser) {
+            let name = constraint_name(parser)?;
+            own_constraints.push(table_constraint(parser, name)?);
+        } else if parser.is_word("like") && !is_column_named_like(parser) {
+            return Err(unbuilt("LIKE after a column"));
+        } else {
+            table.add_column(new_column(parser)?)?;
         }
-        _ => Err(SqlError::unsupported("this form of CREATE TABLE AS is not supported")),
+        has_more = parser.eat(&Token::Comma);
     }
+
+    parser.expect(&Token::RParen)?;
+    table.constraints.append(&mut own_constraints);
+    Ok(table)
+}
+
+/// Released versions take `like int` after the first column for a column.
+fn is_column_named_like(parser: &Parser) -> bool {
+    let mut from_type = TokenCursor::clone(parser);
+    from_type.skip(1);
+    read(&mut from_type, Parser::data_type).is_ok_and(|written| user_type(&written).is_none())
+}
+
+fn is_dumped_chunk(create: &CreateTable) -> bool {
+    let is_compressed = create.user_types.iter().any(|(_, name)| is_internal(name));
+    is_internal(&create.table) && (create.columns.is_empty() || is_compressed)
+}
+
+fn is_internal(name: &QualifiedName) -> bool {
+    name.schema.as_deref() == Some(INTERNAL)
+}
+
+fn chunk_as_table() -> SqlError {
+    SqlError::unsupported("chunks cannot be created as tables").with_hint(INSTEAD_OF_DUMP)
 }
 
 /// The name of a new relation. A temporary one lies in the schema `pg_temp`.
@@ -118,12 +201,13 @@ fn like(cursor: &mut TokenCursor) -> Result<Option<LikeClause>, SqlError> {
     }
     let (schema, name) = cursor.qualified()?;
     let mut options = Vec::new();
-    while !cursor.is_end() && !cursor.eat(&Token::Comma) {
-        let is_included = cursor.eat_word("including");
-        if !(is_included || cursor.eat_word("excluding")) || !OPTIONS.iter().any(|option| cursor.is_word(option)) {
+    while cursor.is_word("including") || cursor.is_word("excluding") {
+        let is_included = cursor.is_word("including");
+        cursor.skip(1);
+        if !OPTIONS.iter().any(|option| cursor.is_word(option)) {
             return Err(cursor.error());
         }
-        options.push((cursor.identifier()?, is_included));
+        options.push((cursor.any_word()?, is_included));
     }
     Ok(Some(LikeClause { table: QualifiedName { schema, name }, options }))
 }

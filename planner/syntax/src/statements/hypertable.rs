@@ -46,13 +46,6 @@ pub fn lone_call_names(query: &ast::Query) -> [Option<&ast::ObjectName>; 2] {
 pub fn argument_name(arg: &FunctionArg) -> Option<String> {
     match arg {
         FunctionArg::Named { name, arg: _, operator: _ } => Some(name.value.to_ascii_lowercase()),
-        FunctionArg::ExprNamed { name: Expr::Identifier(name), arg: _, operator: _ } => {
-            Some(name.value.to_ascii_lowercase())
-        }
-        FunctionArg::Unnamed(FunctionArgExpr::Expr(expr)) => match assignment(expr)? {
-            (Expr::Identifier(name), _) => Some(name.value.to_ascii_lowercase()),
-            _ => None,
-        },
         _ => None,
     }
 }
@@ -60,16 +53,7 @@ pub fn argument_name(arg: &FunctionArg) -> Option<String> {
 pub fn argument_expr(arg: &FunctionArg) -> Option<&Expr> {
     match arg {
         FunctionArg::Named { arg: FunctionArgExpr::Expr(expr), name: _, operator: _ }
-        | FunctionArg::ExprNamed { arg: FunctionArgExpr::Expr(expr), name: _, operator: _ } => Some(expr),
-        FunctionArg::Unnamed(FunctionArgExpr::Expr(expr)) => Some(assignment(expr).map_or(expr, |(_, value)| value)),
-        _ => None,
-    }
-}
-
-/// The sides of `name := value`, which sqlparser reads as an operator.
-fn assignment(expr: &Expr) -> Option<(&Expr, &Expr)> {
-    match expr {
-        Expr::BinaryOp { left, op: ast::BinaryOperator::Assignment, right } => Some((left.as_ref(), right.as_ref())),
+        | FunctionArg::Unnamed(FunctionArgExpr::Expr(expr)) => Some(expr),
         _ => None,
     }
 }

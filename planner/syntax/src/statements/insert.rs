@@ -7,11 +7,10 @@ use meridian_proto::sqlstate::SYNTAX_ERROR;
 use sqlparser::ast;
 
 use super::update_delete::{any_expression, foreign_form, has_query, parameter_number};
+use crate::extra_nodes::{TargetItem, conflict_texts};
 use crate::name::{QualifiedName, identifier, object_name};
 use crate::parts::writes::{AssignedColumn, ValuesList, WriteTarget};
 pub use crate::parts::writes::{ConflictTarget, InsertColumns, InsertSource, InsertStatement, OnConflict};
-use crate::spellings::CONDITION_QUOTE;
-use crate::write_spellings::{NO_COLUMNS, OVERRIDING_SYSTEM, OVERRIDING_USER};
 
 impl InsertStatement {
     pub fn try_new(insert: ast::Insert, with: Option<ast::With>) -> Result<Self, SqlError> {
@@ -71,12 +70,10 @@ impl InsertColumns {
     pub fn try_new(names: &[ast::ObjectName]) -> Result<Self, SqlError> {
         let mut columns = Self::default();
         for name in names {
-            let column = AssignedColumn::try_new(name)?;
-            match column.name.as_str() {
-                NO_COLUMNS => {}
-                OVERRIDING_SYSTEM => columns.overrides = true,
-                OVERRIDING_USER => columns.discards = true,
-                _ => columns.listed.push(column),
+            match TargetItem::of(name) {
+                TargetItem::OverridingSystem => columns.overrides = true,
+                TargetItem::OverridingUser => columns.discards = true,
+                TargetItem::Column(..) => columns.listed.push(AssignedColumn::try_new(name)?),
             }
         }
         Ok(columns)
@@ -120,9 +117,9 @@ fn on_conflict(conflict: ast::OnConflict) -> Result<OnConflict, SqlError> {
     let ast::OnConflict { conflict_target, action } = conflict;
     let target = match conflict_target {
         None => ConflictTarget::Any,
-        Some(ast::ConflictTarget::Columns(mut parts)) => {
-            let condition = parts.pop_if(|last| last.quote_style == Some(CONDITION_QUOTE));
-            ConflictTarget::Parts(parts.into_iter().map(|part| part.value).collect(), condition.map(|part| part.value))
+        Some(ast::ConflictTarget::Columns(names)) => {
+            let (parts, condition) = conflict_texts(names);
+            ConflictTarget::Parts(parts, condition)
         }
         Some(ast::ConflictTarget::OnConstraint(name)) => ConflictTarget::Constraint(object_name(&name)?.name),
     };

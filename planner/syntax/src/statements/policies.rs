@@ -3,14 +3,13 @@
 use meridian_planner_base::error::SqlError;
 use meridian_proto::row_security::PolicyCommand;
 use sqlparser::ast;
-use sqlparser::tokenizer::Token;
 
 use super::roles::{list, role};
 use crate::name::QualifiedName;
+use crate::parser::{Parser, read};
 use crate::parts::table_changes::{PolicyChange, PolicyClauses, TableAction, TableChange};
 use crate::statement::Statement;
 use crate::tokens::TokenCursor;
-use crate::trees::parse_within;
 
 /// `verb` is the statement's first word.
 pub(crate) fn parse_policy(cursor: &mut TokenCursor, verb: &str) -> Result<Statement, SqlError> {
@@ -53,12 +52,6 @@ fn clauses(cursor: &mut TokenCursor) -> Result<PolicyClauses, SqlError> {
 }
 
 fn condition(cursor: &mut TokenCursor) -> Result<Box<ast::Expr>, SqlError> {
-    cursor.expect(&Token::LParen)?;
-    let tokens = cursor.up_to_close()?;
-    if let ast::Statement::Query(query) = parse_within(cursor.text, "SELECT 1 WHERE (", tokens, ")")?
-        && let Some(condition) = query.body.as_select().and_then(|select| select.selection.clone())
-    {
-        return Ok(Box::new(condition));
-    }
-    Err(cursor.error())
+    let condition = read(cursor, |parser| parser.parenthesized(Parser::expression))?;
+    Ok(Box::new(ast::Expr::Nested(Box::new(condition))))
 }

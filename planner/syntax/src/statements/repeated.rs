@@ -40,8 +40,9 @@ fn insert(mut text: InsertText<'_>, earlier: ShapeLookup<'_>) -> Option<Statemen
         return Some(Statement::Insert(text.within(model, true)?.into()));
     }
     let short = text.without_rows()?;
-    let [tokens] = <[_; 1]>::try_from(split(tokenize(&short).ok()?)).ok()?;
-    let Statement::Insert(model) = parse_write(&mut TokenCursor::new(&short, &tokens)).ok()? else { return None };
+    let all_tokens = tokenize(&short).ok()?;
+    let [tokens] = <[_; 1]>::try_from(split(&all_tokens)).ok()?;
+    let Statement::Insert(model) = parse_write(&mut TokenCursor::new(&short, tokens)).ok()? else { return None };
     if !matches!(&model.source, InsertSource::Values(parsed, None) if parsed.rows == 1) {
         return None;
     }

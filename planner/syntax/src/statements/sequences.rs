@@ -9,6 +9,7 @@ use sqlparser::tokenizer::Token;
 
 use crate::current_database::check_database;
 use crate::ignored_clauses::ignore;
+use crate::leniency::SyntaxExtension;
 use crate::name::{QualifiedName, identifier};
 use crate::parts::objects::{CreateObject, NewObject};
 pub use crate::parts::table_changes::SequenceChange;
@@ -58,20 +59,42 @@ impl SequenceChange {
 pub(crate) fn sequence_change(cursor: &mut TokenCursor) -> Result<SequenceChange, SqlError> {
     let mut change = SequenceChange::default();
     while !cursor.is_end() {
-        if cursor.eat_word("as") {
-            change.sql_type = Some(SqlType::parse(&cursor.identifier()?).ok_or_else(|| cursor.error())?);
-        } else if cursor.eat_words(&["owned", "by"]) {
-            change.owner = Some(owner_of(cursor)?);
-        } else if cursor.eat_words(&["sequence", "name"]) {
-            change.name = Some(cursor.qualified()?.1);
-        } else if cursor.eat_word("restart") {
-            let has_value = cursor.eat_word("with") || matches!(cursor.peek(), Some(Token::Number(..) | Token::Minus));
-            change.restart = Some(if has_value { Some(number(&value(cursor)?)?) } else { None });
-        } else {
-            change.options.push(option(cursor)?);
-        }
+        read_sequence_option(cursor, &mut change)?;
     }
     Ok(change)
+}
+
+/// `IDENTITY [(options)]`
+pub(super) fn identity_options(cursor: &mut TokenCursor) -> Result<SequenceChange, SqlError> {
+    cursor.expect_word("identity")?;
+    let mut change = SequenceChange::default();
+    if !cursor.eat(&Token::LParen) {
+        return Ok(change);
+    }
+
+    if cursor.peek() == Some(&Token::RParen) {
+        SyntaxExtension::EmptyList.note();
+    }
+    while !cursor.eat(&Token::RParen) {
+        read_sequence_option(cursor, &mut change)?;
+    }
+    Ok(change)
+}
+
+pub(super) fn read_sequence_option(cursor: &mut TokenCursor, change: &mut SequenceChange) -> Result<(), SqlError> {
+    if cursor.eat_word("as") {
+        change.sql_type = Some(SqlType::parse(&cursor.identifier()?).ok_or_else(|| cursor.error())?);
+    } else if cursor.eat_words(&["owned", "by"]) {
+        change.owner = Some(owner_of(cursor)?);
+    } else if cursor.eat_words(&["sequence", "name"]) {
+        change.name = Some(cursor.qualified()?.1);
+    } else if cursor.eat_word("restart") {
+        let has_value = cursor.eat_word("with") || matches!(cursor.peek(), Some(Token::Number(..) | Token::Minus));
+        change.restart = Some(if has_value { Some(number(&value(cursor)?)?) } else { None });
+    } else {
+        change.options.push(option(cursor)?);
+    }
+    Ok(())
 }
 
 /// The integer type of `serial` and its variants; `None` for other types.
@@ -140,6 +163,9 @@ pub(crate) fn owner_of(cursor: &mut TokenCursor) -> Result<Option<(QualifiedName
 
 fn option(cursor: &mut TokenCursor) -> Result<SequenceOptions, SqlError> {
     let has_no = cursor.eat_word("no");
+    if has_no && !["minvalue", "maxvalue", "cycle"].iter().any(|word| cursor.is_word(word)) {
+        return Err(cursor.error());
+    }
 
     if cursor.eat_word("increment") {
         let by = cursor.eat_word("by");
@@ -166,7 +192,7 @@ fn option(cursor: &mut TokenCursor) -> Result<SequenceOptions, SqlError> {
     Err(cursor.error())
 }
 
-pub(crate) fn with_options(mut sequence: Sequence, options: &[SequenceOptions]) -> Result<Sequence, SqlError> {
+fn with_options(mut sequence: Sequence, options: &[SequenceOptions]) -> Result<Sequence, SqlError> {
     let of_type = sequence.max;
     let (mut min, mut max, mut start) = (None, None, None);
     for option in options {
@@ -216,7 +242,7 @@ fn number(expr: &ast::Expr) -> Result<i64, SqlError> {
 }
 
 fn value(cursor: &mut TokenCursor) -> Result<ast::Expr, SqlError> {
-    let sign = if cursor.eat(&Token::Minus) { "-" } else { "" };
+    let sign = if !cursor.eat(&Token::Plus) && cursor.eat(&Token::Minus) { "-" } else { "" };
     let Some(Token::Number(number, _)) = cursor.peek().cloned() else { return Err(cursor.error()) };
     cursor.skip(1);
     parse_expression(&format!("{sign}{number}"))

@@ -1,15 +1,14 @@
 //! Statements and clauses that tune PostgreSQL's heaps, statistics and replication. They change no result, and are
 //! ignored with a notice.
 
-use std::borrow::Cow;
-
 use meridian_planner_base::error::SqlError;
-use sqlparser::tokenizer::{Token, TokenWithSpan};
+use sqlparser::tokenizer::Token;
 
 use crate::ignored_clauses::note_ignored;
+use crate::parser::{Parser, read};
 use crate::tokens::TokenCursor;
 
-const TUNING: &str = "tuning of storage, statistics or replication";
+pub(super) const TUNING: &str = "tuning of storage, statistics or replication";
 
 /// The tag of a whole statement that has nothing to do. Every acknowledged write is durable already.
 pub(crate) fn tag_of_idle(cursor: &TokenCursor) -> Option<&'static str> {
@@ -21,39 +20,7 @@ pub(crate) fn tag_of_idle(cursor: &TokenCursor) -> Option<&'static str> {
     found.map(|(_, tag)| tag).inspect(|tag| note_ignored(tag))
 }
 
-/// The tokens of a statement without `USING INDEX TABLESPACE name`.
-pub(crate) fn without_index_tablespaces(tokens: &[TokenWithSpan]) -> Cow<'_, [TokenWithSpan]> {
-    const WORDS: [&str; 3] = ["using", "index", "tablespace"];
-    let mut cursor = TokenCursor::new("", tokens);
-    if !(cursor.is_word("create") || cursor.is_word("alter")) {
-        return Cow::Borrowed(tokens);
-    }
-    let mut kept = Vec::with_capacity(tokens.len());
-    while let Some(token) = cursor.rest().first() {
-        if cursor.eat_words(&WORDS) {
-            note_ignored("TABLESPACE");
-        } else {
-            kept.push(token.clone());
-        }
-        cursor.skip(1);
-    }
-    Cow::Owned(kept)
-}
-
-/// The actions of an ALTER TABLE, each without its comma.
-pub(crate) fn actions(tokens: &[TokenWithSpan]) -> impl Iterator<Item = &[TokenWithSpan]> {
-    let mut depth = 0;
-    tokens.split(move |token| {
-        match token.token {
-            Token::LParen | Token::LBracket => depth += 1,
-            Token::RParen | Token::RBracket => depth -= 1,
-            _ => {}
-        }
-        depth == 0 && token.token == Token::Comma
-    })
-}
-
-/// Reads an action of ALTER TABLE if it only tunes. Returns the column that it names, if any.
+/// Reads an action of ALTER TABLE if it only tunes, and else nothing. Returns the column that it names, if any.
 pub(crate) fn tuning_action(cursor: &mut TokenCursor) -> Result<Option<Option<String>>, SqlError> {
     let named: [&[&str]; 3] = [&["set", "tablespace"], &["cluster", "on"], &["replica", "identity", "using", "index"]];
     let whole: [&[&str]; 7] = [
@@ -65,20 +32,22 @@ pub(crate) fn tuning_action(cursor: &mut TokenCursor) -> Result<Option<Option<St
         &["set", "logged"],
         &["set", "access", "method", "heap"],
     ];
+    let start = cursor.position();
     let mut column = None;
     if named.into_iter().any(|words| cursor.eat_words(words)) {
         cursor.identifier()?;
     } else if cursor.eat_word("alter") {
         cursor.eat_word("column");
-        column = Some(cursor.identifier()?);
-        if !tunes_column(cursor)? {
+        column = cursor.any_word().ok();
+        if column.is_none() || !tunes_column(cursor)? {
+            cursor.move_to(start);
             return Ok(None);
         }
     } else if !whole.into_iter().any(|words| cursor.eat_words(words)) {
         return Ok(None);
     }
     note_ignored(TUNING);
-    cursor.expect_end().map(|()| Some(column))
+    Ok(Some(column))
 }
 
 fn tunes_column(cursor: &mut TokenCursor) -> Result<bool, SqlError> {
@@ -100,6 +69,6 @@ pub(crate) fn skips_options(cursor: &mut TokenCursor) -> Result<bool, SqlError> 
         return Ok(false);
     }
     note_ignored(TUNING);
-    cursor.skip(2);
-    cursor.up_to_close().map(|_| true)
+    cursor.skip(1);
+    read(cursor, Parser::skip_options).map(|()| true)
 }

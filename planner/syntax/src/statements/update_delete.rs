@@ -6,14 +6,13 @@ use meridian_planner_base::error::SqlError;
 use meridian_proto::sqlstate::SYNTAX_ERROR;
 use sqlparser::ast;
 
+use crate::extra_nodes::{ExprPrefix, is_only};
+use crate::leniency::SyntaxExtension;
 use crate::name::{identifier, object_name};
+use crate::parser::Parser;
 pub use crate::parts::writes::WriteTarget;
-use crate::spellings::is_only;
 use crate::statement::Statement;
-use crate::tokens::TokenCursor;
-use crate::trees::parse_sql;
 use crate::walk::{visit_expressions, visit_relations};
-use crate::write_spellings::CURRENT_OF;
 
 /// An UPDATE or a DELETE.
 pub struct ChangeClauses<'a> {
@@ -106,9 +105,8 @@ impl<'a> ChangeClauses<'a> {
 
     /// The name after WHERE CURRENT OF.
     pub fn cursor(&self) -> Option<String> {
-        let ast::Expr::BinaryOp { left, right, op: ast::BinaryOperator::Eq } = self.condition? else { return None };
-        let (ast::Expr::Identifier(marker), ast::Expr::Identifier(name)) = (&**left, &**right) else { return None };
-        (marker.value == CURRENT_OF).then(|| identifier(name))
+        let ast::Expr::Identifier(name) = ExprPrefix::CurrentOf.strip(self.condition?)? else { return None };
+        Some(identifier(name))
     }
 }
 
@@ -124,21 +122,28 @@ pub fn foreign_form() -> SqlError {
 }
 
 /// Reads TRUNCATE. Each table is emptied as by DELETE.
-pub(crate) fn truncate(cursor: &mut TokenCursor) -> Result<Statement, SqlError> {
-    let ast::Statement::Truncate(truncate) = parse_sql(cursor.text, cursor.rest())? else {
-        return Err(cursor.error());
-    };
-    let ast::Truncate { table_names, identity, cascade, partitions: _, table: _, if_exists: _, on_cluster: _ } =
-        truncate;
+pub(crate) fn truncate(parser: &mut Parser) -> Result<Statement, SqlError> {
+    parser.skip(1);
+    parser.eat_word("table");
+    // A missing table is an error in spite of IF EXISTS, which loses nothing.
+    if parser.eat_extension(&["if", "exists"], SyntaxExtension::IdleClause) {
+        parser.ignore("IF EXISTS in TRUNCATE");
+    }
+
     let mut names = Vec::new();
     let mut only = Vec::new();
-    for ast::TruncateTableTarget { name, only: is_only, has_asterisk: _ } in table_names {
+    for (name, is_only) in parser.list(Parser::table_name)? {
         let name = object_name(&name)?;
-        only.extend(is_only.then(|| name.clone()));
+        if is_only {
+            only.push(name.clone());
+        }
         names.push(name);
     }
-    let cascade = cascade == Some(ast::CascadeOption::Cascade);
-    Ok(Statement::Truncate { names, only, cascade, restarts: identity == Some(ast::TruncateIdentityOption::Restart) })
+
+    let restarts = !parser.eat_words(&["continue", "identity"]) && parser.eat_words(&["restart", "identity"]);
+    let cascade = !parser.eat_word("restrict") && parser.eat_word("cascade");
+    parser.skip_cluster()?;
+    Ok(Statement::Truncate { names, only, cascade, restarts })
 }
 
 /// The number of a parameter, counted from 1.

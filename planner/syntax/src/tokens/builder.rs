@@ -1,4 +1,4 @@
-//! Turns the lexemes of a text into the tokens that sqlparser's parser reads, each with its line and column.
+//! Turns the lexemes of a text into sqlparser's tokens, each with its line and column.
 
 use std::iter::Peekable;
 

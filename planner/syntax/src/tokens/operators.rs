@@ -1,8 +1,8 @@
-//! The tokens by which sqlparser's parser knows operators and punctuation.
+//! sqlparser's tokens for operators and punctuation.
 
 use sqlparser::tokenizer::Token;
 
-/// The `..` of a range in PL/pgSQL. sqlparser has no token for it, and rejects this one everywhere.
+/// The `..` of a range in PL/pgSQL. sqlparser has no token for it, and no rule of SQL takes this one.
 pub(crate) const DOT_DOT: Token = Token::Char('…');
 
 /// Length of the longest operator that [`closed_operator`] knows.
