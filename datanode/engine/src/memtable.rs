@@ -40,6 +40,9 @@ use crate::visibility::{IntentOutcome, ReaderView};
 const SMALL_ROWS: usize = 1024;
 /// Number of small batches at the end at which they are merged. Each row is copied 1024 / 64 = 16 times at worst.
 const SMALL_BATCHES_MAX: usize = 64;
+/// Number at which they are merged already, if they make a batch that is not small. Each row is copied only once for
+/// that. A space key cuts every write into small batches, and a scan pays for each.
+const SMALL_BATCHES_MIN: usize = 8;
 /// Memory that Arrow uses for one array of a batch beside its values.
 const ARRAY_OVERHEAD_BYTES: usize = 192;
 /// Rows that the series index aggregates in the time that a plan takes for one.
@@ -121,7 +124,7 @@ impl Memtable {
     pub fn insert(&mut self, batch: RecordBatch, commit: Ts, bytes: usize) -> Result<(), ArrowError> {
         self.count(&batch, bytes);
         self.push(batch, BatchCommits::All(commit), bytes);
-        if self.small_tail >= SMALL_BATCHES_MAX {
+        if self.is_merge_due() {
             self.merge_small_tail()?;
         }
         Ok(())
@@ -162,7 +165,7 @@ impl Memtable {
                 self.rows -= (before - batch.num_rows()) as u64;
             }
             self.push(batch, BatchCommits::All(commit), bytes);
-            if self.small_tail >= SMALL_BATCHES_MAX {
+            if self.is_merge_due() {
                 self.merge_small_tail()?;
             }
         }
@@ -295,6 +298,15 @@ impl Memtable {
             bytes,
             findings: RefCell::default(),
         });
+    }
+
+    fn is_merge_due(&self) -> bool {
+        if self.small_tail < SMALL_BATCHES_MIN {
+            return false;
+        }
+
+        let first = self.contents.committed[self.contents.committed.len() - self.small_tail].first;
+        self.small_tail >= SMALL_BATCHES_MAX || self.committed_rows() - first >= SMALL_ROWS
     }
 
     fn merge_small_tail(&mut self) -> Result<(), ArrowError> {
