@@ -139,9 +139,13 @@ impl<F: DiskFile> LiveSegment<F> {
         }
     }
 
-    /// Whether this is an object without a time within the bounds. A scan then does not need the tier.
-    pub fn is_object_outside(&self, bounds: &[ValueBound], schema: &TableSchema, time: Option<ColumnId>) -> bool {
-        let Some(times) = self.stored.time.filter(|_| self.stored.is_object()) else { return false };
+    /// Whether this is an object or a band without a time within the bounds. A scan then does not open it.
+    pub fn is_outside(&self, bounds: &[ValueBound], schema: &TableSchema, time: Option<ColumnId>) -> bool {
+        if !self.stored.is_object() && !self.is_compressed.get() {
+            return false;
+        }
+
+        let Some(times) = self.stored.time else { return false };
         let position = time.and_then(|time| schema.position_of(time));
         bounds.iter().filter(|bound| Some(bound.column) == position).any(|bound| bound.excludes_times(times))
     }

@@ -114,7 +114,7 @@ impl<D: Disk> ScanStream<D> {
         let tombstones = state.chunk_tombstones();
         let (seen, unseen): (Vec<_>, Vec<_>) = state.segments.iter().cloned().partition(|segment| {
             segment.may_be_seen(&view)
-                && !segment.is_object_outside(&scan.bounds, &schema, state.sort.time)
+                && !segment.is_outside(&scan.bounds, &schema, state.sort.time)
                 && !segment.is_object_emptied(&tombstones, &view)
         });
         let sought = inner.indexes_of(state.table).sought(&scan, &state.common_sort(), &schema);

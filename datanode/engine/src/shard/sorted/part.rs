@@ -123,7 +123,7 @@ impl<D: Disk> ScannedChunk<D> {
         let (mut seen, time) = (self.segments.clone(), self.chunk.state.borrow().sort.time);
         seen.retain(|segment| {
             segment.may_be_seen(&self.view)
-                && !segment.is_object_outside(&self.bounds, &self.schema, time)
+                && !segment.is_outside(&self.bounds, &self.schema, time)
                 && !segment.is_object_emptied(&self.tombstones, &self.view)
         });
         let unseen = self.segments.len() - seen.len();
