@@ -3,8 +3,8 @@
 
 use std::sync::Arc;
 
-use arrow::array::{Array, ArrayRef, RecordBatch, RecordBatchOptions, new_null_array};
-use arrow::compute::{concat, interleave};
+use arrow::array::{Array, ArrayRef, RecordBatch, RecordBatchOptions, UInt32Array, new_null_array};
+use arrow::compute::{concat, interleave, take};
 use arrow::datatypes::{DataType, SchemaRef};
 use arrow::error::ArrowError;
 
@@ -69,6 +69,12 @@ pub fn interleave_rows(
     combine_batches(schema, batches, &mut NullColumns::new(rows.len()), |sources| interleave(sources, rows))
 }
 
+/// The rows with these numbers.
+pub fn take_rows(batch: &RecordBatch, rows: &UInt32Array) -> Result<RecordBatch, ArrowError> {
+    let mut nulls = NullColumns::new(rows.len());
+    combine_batches(batch.schema_ref(), &[batch], &mut nulls, |sources| take(sources[0], rows, None))
+}
+
 fn combine_batches(
     schema: &SchemaRef,
     batches: &[&RecordBatch],
@@ -114,5 +120,6 @@ mod tests {
 
         let picked = interleave_rows(together.schema_ref(), &batches, &[(0, 5), (2, 0)]).unwrap();
         assert_eq!(picked, together.slice(299, 2));
+        assert_eq!(take_rows(&together, &UInt32Array::from(vec![0, 499])).unwrap(), picked);
     }
 }

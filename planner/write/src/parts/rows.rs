@@ -10,7 +10,7 @@ use arrow::array::{
     Array, ArrayRef, AsArray, RecordBatch, RecordBatchOptions, StringArray, StructArray, new_null_array,
 };
 use arrow::compute::concat;
-use arrow::datatypes::{Schema, SchemaRef};
+use arrow::datatypes::{DataType, Schema, SchemaRef};
 use datafusion::physical_expr::PhysicalExpr;
 use meridian_hyperfunctions::modifiers::round_array;
 use meridian_pgtypes::records::{pack, unpack};
@@ -246,12 +246,20 @@ impl RowMaker {
         let by_row =
             if self.defaults_interfere && rows > 1 { self.evaluate_defaults_by_row(rows)? } else { Vec::new() };
         let mut evaluated = by_row.into_iter();
+        // The many columns that a row of a wide table leaves out mostly have the type of the one before.
+        let mut nulls = new_null_array(&DataType::Null, rows);
 
         for (source, column) in self.sources.iter().zip(&self.table.schema.columns) {
             let array = match source {
                 Source::Given(index) => Arc::clone(&columns[*index]),
                 Source::Default(default) => evaluated.next().map_or_else(|| evaluate(default, rows), Ok)?,
-                Source::Null | Source::Stored(_) => new_null_array(&column.sql_type.arrow(), rows),
+                Source::Null | Source::Stored(_) => {
+                    let data_type = column.sql_type.arrow();
+                    if *nulls.data_type() != data_type {
+                        nulls = new_null_array(&data_type, rows);
+                    }
+                    Arc::clone(&nulls)
+                }
             };
             arrays.push(fit(array, column)?);
         }

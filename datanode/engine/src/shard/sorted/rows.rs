@@ -4,7 +4,7 @@ use std::ops::Range;
 use std::rc::Rc;
 
 use arrow::array::{RecordBatch, UInt32Array};
-use arrow::compute::{partition, take_record_batch};
+use arrow::compute::partition;
 use meridian_proto::Rejection;
 
 use super::super::open_row_group::OpenRowGroup;
@@ -14,6 +14,7 @@ use super::part::ScannedChunk;
 use super::stretch::{SortKeyBytes, SortedStretch};
 use crate::disk::Disk;
 use crate::error::EngineError;
+use crate::nulls::take_rows;
 use crate::order::sorted_rows;
 use crate::strategies::{SortedBy, SortedStrips, StripLoad, StripOrder, times_sorted};
 
@@ -65,7 +66,7 @@ impl<D: Disk> SeriesRows<D> {
             let keys = wanted.keys.of(&batch).await.map_err(flaw)?;
             let rows = sorted_rows(&[keys], &[batch.num_rows()]).await;
             let rows = UInt32Array::from_iter_values(rows.into_iter().map(|(_, row)| row));
-            let batch = take_record_batch(&batch, &rows).map_err(flaw)?;
+            let batch = take_rows(&batch, &rows).map_err(flaw)?;
             let all = 0..batch.num_rows();
             return SortedStretch::of(batch, &[all], &wanted.keys).map_err(flaw);
         }
@@ -80,7 +81,7 @@ impl<D: Disk> SeriesRows<D> {
         let is_reversed = load.strip_order == StripOrder::Reversed;
         let row = |strip: &Range<usize>, at: usize| if is_reversed { strip.end - 1 - at } else { strip.start + at };
         let rows = strips.iter().flat_map(|strip| (0..strip.len()).map(move |at| row(strip, at) as u32));
-        let batch = take_record_batch(&batch, &UInt32Array::from_iter_values(rows)).map_err(flaw)?;
+        let batch = take_rows(&batch, &UInt32Array::from_iter_values(rows)).map_err(flaw)?;
         let mut end = 0;
         for strip in &mut strips {
             *strip = end..end + strip.len();

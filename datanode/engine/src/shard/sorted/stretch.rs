@@ -121,7 +121,7 @@ pub(super) fn gathered(schema: &SchemaRef, taken: &[OutputSlice]) -> Result<Vec<
         let slice = |taken: &OutputSlice| taken.batch.slice(taken.rows.start, taken.rows.len());
         let slices: Vec<RecordBatch> = taken.iter().map(slice).collect();
         let is_long = count >= taken.len() * SLICE_ROWS;
-        return if is_long { Ok(slices) } else { Ok(vec![concat_batches(schema, &slices)?]) };
+        return if is_long || slices.len() == 1 { Ok(slices) } else { Ok(vec![concat_batches(schema, &slices)?]) };
     }
     let mut batches: Vec<&Rc<RecordBatch>> = Vec::new();
     let mut rows = Vec::with_capacity(count);
