@@ -110,6 +110,14 @@ pub struct PortionGuard {
     sent: oneshot::Receiver<()>,
 }
 
+impl HeldPortion {
+    /// Whether the gateway must create chunks before the rows can be sent.
+    #[must_use]
+    pub fn lacks_chunks(&self) -> bool {
+        self.chunks.is_empty()
+    }
+}
+
 impl HeldRows {
     #[must_use]
     pub fn new(cluster: Cluster) -> Self {

@@ -6,6 +6,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use arrow::array::RecordBatch;
+use arrow::compute::concat_batches;
+use futures::future::try_join_all;
 use meridian_proto::catalog::Table;
 use meridian_proto::rows::decode_rows;
 use meridian_proto::{CatalogVersion, ChunkId, NodeId, Rejection, Ts, wire};
@@ -26,18 +28,35 @@ use crate::channel::{MESSAGE_BYTES_MAX, TrafficClass};
 const SEND_TIMEOUT: Duration = WRITE_TIMEOUT.saturating_add(Duration::from_secs(5));
 
 impl Transaction {
-    /// Like [`Self::send`], for rows that a data node holds.
+    /// Like [`Self::send`], for rows that data nodes hold. Returns their number.
     pub async fn send_held(
         &mut self,
         table: &Arc<Table>,
-        portion: HeldPortion,
+        portions: Vec<HeldPortion>,
         stamp: StatementStamp,
     ) -> Result<u64, Rejection> {
         self.check_failed()?;
         self.core.note_snapshot(stamp.snapshot);
-        self.new_cells.entry(table.id).and_modify(|cells| cells.row_count += portion.row_count as usize);
 
-        let portion = self.place_held(table, portion).await?;
+        let row_count: u64 = portions.iter().map(|portion| portion.row_count).sum();
+        self.new_cells.entry(table.id).and_modify(|cells| cells.row_count += row_count as usize);
+
+        for portion in self.place_held(table, portions).await? {
+            self.start_portion(table, portion, stamp).await?;
+        }
+        Ok(row_count)
+    }
+
+    /// Numbers the write batches of a portion whose chunks exist, and lets its node send them.
+    async fn start_portion(
+        &mut self,
+        table: &Table,
+        portion: HeldPortion,
+        stamp: StatementStamp,
+    ) -> Result<(), Rejection> {
+        let version = CatalogVersion(portion.catalog_version);
+        self.inner.cluster.catalog.wait_for(version, Instant::now() + WRITE_TIMEOUT).await?;
+
         let chunks: Vec<ChunkId> = portion.chunks.iter().copied().map(ChunkId).collect();
         if self.has_buffered {
             let is_written = |chunk: ChunkId| chunks.contains(&chunk);
@@ -60,7 +79,7 @@ impl Transaction {
             let _permit = permit;
             results_of(&chunks, inner.send_portion(node, request).await)
         });
-        Ok(portion.row_count)
+        Ok(())
     }
 
     /// Waits for `work`, unless a write batch fails first. A node computes no further rows until it has sent a portion,
@@ -78,24 +97,32 @@ impl Transaction {
         }
     }
 
-    /// Returns the portion with all its chunks, which the gateway's view has too.
-    async fn place_held(&mut self, table: &Arc<Table>, mut portion: HeldPortion) -> Result<HeldPortion, Rejection> {
-        // New chunks may come with other slots, for which the node must divide its rows again.
-        while portion.chunks.is_empty() {
-            let rows = decode_rows(&portion.unplaced_rows, &table.schema.arrow())?;
-            self.locate(table, &rows, CatalogVersion(portion.catalog_version)).await?;
+    /// Returns the portions with all their chunks. One catalog entry creates those that any of them lacks.
+    async fn place_held(
+        &mut self,
+        table: &Arc<Table>,
+        mut portions: Vec<HeldPortion>,
+    ) -> Result<Vec<HeldPortion>, Rejection> {
+        // New chunks may come with other slots, for which the nodes must divide their rows again.
+        loop {
+            let unplaced: Vec<HeldPortion> = portions.extract_if(.., |portion| portion.lacks_chunks()).collect();
+            let Some(newest) = unplaced.iter().map(|portion| portion.catalog_version).max() else {
+                return Ok(portions);
+            };
+            self.locate(table, &unplaced_rows(table, &unplaced)?, CatalogVersion(newest)).await?;
 
             let catalog_version = self.inner.cluster.catalog.current().version().0;
-            if catalog_version <= portion.catalog_version {
+            if catalog_version <= newest {
                 return Err(Rejection::Protocol("a data node lacks chunks that its catalog has".to_owned()));
             }
-            let request = PlaceRequest { portion: portion.id, catalog_version };
-            portion = self.inner.place_portion(NodeId(portion.node), request).await?;
-        }
 
-        let version = CatalogVersion(portion.catalog_version);
-        self.inner.cluster.catalog.wait_for(version, Instant::now() + WRITE_TIMEOUT).await?;
-        Ok(portion)
+            let mut calls = Vec::with_capacity(unplaced.len());
+            for portion in unplaced {
+                let request = PlaceRequest { portion: portion.id, catalog_version };
+                calls.push(self.inner.place_portion(NodeId(portion.node), request));
+            }
+            portions.extend(try_join_all(calls).await?);
+        }
     }
 }
 
@@ -113,6 +140,16 @@ impl Inner {
     fn channel_to(&self, node: NodeId) -> Result<NodeChannel, Rejection> {
         Ok(self.cluster.channels.open(node, &self.cluster.address_of(node)?, TrafficClass::Calls))
     }
+}
+
+/// One row for each chunk that a portion lacks.
+fn unplaced_rows(table: &Table, portions: &[HeldPortion]) -> Result<RecordBatch, Rejection> {
+    let schema = table.schema.arrow();
+    let mut batches = Vec::with_capacity(portions.len());
+    for portion in portions {
+        batches.push(decode_rows(&portion.unplaced_rows, &schema)?);
+    }
+    concat_batches(&schema, &batches).map_err(|error| Rejection::Protocol(error.to_string()))
 }
 
 async fn call_holder<Asked, Answer>(

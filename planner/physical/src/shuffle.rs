@@ -27,7 +27,7 @@ pub use self::lanes::stage_service;
 pub use self::nodes::can_shuffle;
 pub use self::place::reads_many_rows;
 pub(crate) use self::place::{may_spread, pick_left_rows_max, shuffled, shuffled_into};
-pub use self::sink::{RowSink, separate_portions};
+pub use self::sink::{RowSink, next_portions};
 pub(crate) use self::sink::{with_portion_column, without_portions};
 pub use self::sizes::await_statistics;
 pub(crate) use self::stages::PlannedStage;

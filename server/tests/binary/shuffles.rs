@@ -294,6 +294,31 @@ async fn data_nodes_insert_the_rows_that_they_compute() {
 }
 
 #[tokio::test]
+async fn data_nodes_apply_domains_and_stable_defaults() {
+    let (cluster, sql) = start(&[]).await;
+    sql.run(
+        "CREATE DOMAIN price AS numeric(6, 2) NOT NULL CHECK (VALUE >= 0);
+         CREATE DOMAIN stamp AS timestamptz DEFAULT now();
+         CREATE TABLE prices (time timestamptz NOT NULL, device int, third price, loaded stamp,
+             source text DEFAULT current_setting('application_name'));
+         SELECT create_distributed_hypertable('prices', 'time', 'device', 6, replication_factor => 2)",
+    )
+    .await;
+
+    sql.run("BEGIN; SET LOCAL application_name = 'loader'").await;
+    insert_on_data_nodes(&sql, "INSERT INTO prices SELECT time, device, v / 3.0 FROM a").await;
+    let expected = sql.rows("SELECT time, device, round(v / 3.0, 2), now(), 'loader' FROM a ORDER BY 1").await;
+    assert!(sql.rows("SELECT * FROM prices ORDER BY 1").await == expected);
+    sql.run("COMMIT").await;
+
+    for (value, state) in [("(v - 1) / 3.0", "23514"), ("nullif(v, 7) / 3.0", "23502"), ("v / 0.003", "22003")] {
+        assert_eq!(sql.fail(&format!("INSERT INTO prices SELECT time, device, {value} FROM a")).await.0, state);
+    }
+    assert_eq!(sql.rows("SELECT count(*) FROM prices").await, ["20000"]);
+    cluster.assert_no_shuffle_failed();
+}
+
+#[tokio::test]
 async fn a_batch_of_long_rows_is_inserted_in_parts() {
     let (_cluster, sql) = start(&[]).await;
     sql.run("CREATE TABLE long_rows (time timestamptz NOT NULL, note text)").await;

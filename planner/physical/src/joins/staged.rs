@@ -52,7 +52,7 @@ pub fn prepare(plan: ExecPlanRef, options: JoinStageOptions) -> Result<ExecPlanR
     Ok(Arc::new(StagedExec::new(plan, options, None)))
 }
 
-/// Like [`prepare`], for the query of an INSERT. Its batches go to [`crate::shuffle::separate_portions`].
+/// Like [`prepare`], for the query of an INSERT. Its batches go to [`crate::shuffle::next_portions`].
 #[must_use]
 pub fn prepare_with_sink(plan: ExecPlanRef, options: JoinStageOptions, sink: RowSink) -> ExecPlanRef {
     Arc::new(StagedExec::new(plan, options, Some(sink)))

@@ -4,6 +4,7 @@
 //! So such a plan returns the columns of its query and one more. A row with a value there stands for a portion.
 
 use std::sync::Arc;
+use std::time::Duration;
 
 use arrow::array::{ArrayRef, AsArray, BinaryArray, RecordBatch, new_null_array};
 use arrow::compute::{concat_batches, filter_record_batch, is_null};
@@ -19,16 +20,21 @@ use futures::{StreamExt, TryStreamExt};
 use meridian_cluster::{HeldPortion, HeldRows, PortionGuard, TableRows};
 use meridian_fragment::join::{ExecPlanRef, JoinExprRef, column};
 use meridian_fragment::{decode_operator, encode_operator, plan_of};
+use meridian_planner_base::error::SqlError;
 use meridian_planner_base::errors::external;
+use meridian_planner_base::outcome::RowStream;
 use meridian_proto::catalog::Table;
 use meridian_proto::rows::{batch_bytes, split_large_batch};
 use meridian_proto::{CatalogVersion, NodeId, Rejection};
 use prost::Message;
+use tokio::time::timeout;
 
 use super::messages::SinkStep;
 
 /// Memory of a portion. A lane has two at a time. With 32 chunks for a period, a write batch has 128 KiB.
 const PORTION_BYTES: usize = 4 << 20;
+/// Longest wait for the next lane's portion before chunks are created. A catalog entry takes about as long.
+const PORTION_WAIT: Duration = Duration::from_millis(5);
 const PORTION_COLUMN: &str = "meridian.portion";
 
 /// The table that gets the rows of a query, and the way in which they become its rows.
@@ -97,8 +103,31 @@ pub(crate) fn without_portions(plan: ExecPlanRef) -> Result<ExecPlanRef> {
     Ok(Arc::new(ProjectionExec::try_new(values, plan)?))
 }
 
-/// Divides a batch into the rows that the gateway must write itself, which have `width` columns, and portions.
-pub fn separate_portions(batch: RecordBatch, width: usize) -> Result<(RecordBatch, Vec<HeldPortion>)> {
+/// The next rows that the gateway must write itself, which have `width` columns, and the next portions.
+///
+/// Portions that lack chunks are collected. If the query keeps its rows in their slots, each lane lacks other chunks,
+/// and would otherwise cost a catalog entry of its own.
+pub async fn next_portions(
+    rows: &mut Fuse<RowStream>,
+    width: usize,
+) -> std::result::Result<Option<(RecordBatch, Vec<HeldPortion>)>, SqlError> {
+    let Some(batch) = rows.try_next().await? else { return Ok(None) };
+    let (mut given, mut portions) = separate_portions(batch, width)?;
+
+    // A lane offers no further portion until its last one is sent, so this ends.
+    while given.num_rows() == 0
+        && portions.iter().any(HeldPortion::lacks_chunks)
+        && let Ok(next) = timeout(PORTION_WAIT, rows.try_next()).await
+        && let Some(batch) = next?
+    {
+        let (further_rows, further_portions) = separate_portions(batch, width)?;
+        given = further_rows;
+        portions.extend(further_portions);
+    }
+    Ok(Some((given, portions)))
+}
+
+fn separate_portions(batch: RecordBatch, width: usize) -> Result<(RecordBatch, Vec<HeldPortion>)> {
     let Some(described) = batch.columns().get(width) else { return Ok((batch, Vec::new())) };
 
     let mut portions = Vec::new();

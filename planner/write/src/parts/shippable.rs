@@ -1,5 +1,5 @@
 //! Replaces functions that only gateways have by equal ones of shards. One such call in a new value or in a CHECK would
-//! send all rows of an UPDATE through the gateway.
+//! send all rows of a write through the gateway.
 
 use std::sync::Arc;
 
@@ -15,6 +15,24 @@ use meridian_planner_logical::functions::convert::TextConversion;
 use meridian_proto::types::NUMERIC_UNLIMITED;
 
 type Expression = Arc<dyn PhysicalExpr>;
+
+/// The query of an INSERT, with the replacements in the lists of its columns.
+pub fn with_shippable_projections(plan: Arc<dyn ExecutionPlan>) -> Result<Arc<dyn ExecutionPlan>> {
+    let replace = |operator: Arc<dyn ExecutionPlan>| -> Result<Transformed<Arc<dyn ExecutionPlan>>> {
+        let Some(projection) = operator.downcast_ref::<ProjectionExec>() else { return Ok(Transformed::no(operator)) };
+        let input = projection.input();
+
+        let mut items = projection.expr().to_vec();
+        for item in &mut items {
+            item.expr = make_shippable(Arc::clone(&item.expr), &input.schema())?;
+        }
+        if items.iter().zip(projection.expr()).all(|(new, old)| Arc::ptr_eq(&new.expr, &old.expr)) {
+            return Ok(Transformed::no(operator));
+        }
+        Ok(Transformed::yes(Arc::new(ProjectionExec::try_new(items, Arc::clone(input))?)))
+    };
+    plan.transform_up(replace).data()
+}
 
 fn make_shippable(expr: Expression, schema: &Schema) -> Result<Expression> {
     let replace = |expr: Expression| {

@@ -17,7 +17,7 @@ use meridian_planner_catalog::continuous::ResolvedAggregate;
 use meridian_planner_catalog::statement_catalog::StatementCatalog;
 use meridian_planner_logical::plan::AssignmentContext;
 use meridian_planner_physical::joins::{prepare, prepare_with_sink};
-use meridian_planner_physical::shuffle::{RowSink, reads_many_rows, separate_portions};
+use meridian_planner_physical::shuffle::{RowSink, next_portions, reads_many_rows};
 use meridian_planner_syntax::trees::parse_query_text;
 use meridian_proto::catalog::Table;
 use meridian_proto::continuous::TimeSet;
@@ -63,14 +63,13 @@ impl DdlExecutor<'_> {
         }
 
         let computed = self.plan_for(table, &aggregate.computed_rows(buckets, catalog)?, catalog)?;
-        let mut rows = self.start_computing(table, &computed, stored.is_empty(), cancel).await?;
+        let mut rows = self.start_computing(table, &computed, stored.is_empty(), cancel).await?.fuse();
         loop {
-            let next = self.open_writes()?.unless_failed(rows.try_next()).await?;
-            let Some(batch) = next? else { break };
-            let (batch, portions) = separate_portions(batch, table.schema.columns.len())?;
+            let next = self.open_writes()?.unless_failed(next_portions(&mut rows, table.schema.columns.len())).await?;
+            let Some((batch, portions)) = next? else { break };
 
-            for portion in portions {
-                let row_count = self.open_writes()?.send_held(table, portion, stamp).await?;
+            if !portions.is_empty() {
+                let row_count = self.open_writes()?.send_held(table, portions, stamp).await?;
                 written.computed += row_count as usize;
                 written.inserted += row_count as usize;
                 self.session.gateway.activity.usage.note_rows(table, row_count, 0, 0);

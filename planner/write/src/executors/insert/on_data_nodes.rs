@@ -3,19 +3,20 @@
 use std::sync::Arc;
 
 use datafusion::physical_plan::ExecutionPlan;
-use futures::TryStreamExt;
+use futures::StreamExt;
 use futures::future::BoxFuture;
 use meridian_cluster::chunk_limit::SparseRowBuffer;
 use meridian_planner_base::error::SqlError;
 use meridian_planner_base::outcome::RowStream;
 use meridian_planner_binder::statement::BoundInsert;
 use meridian_planner_physical::joins::{StagedExec, prepare_with_sink};
-use meridian_planner_physical::shuffle::{reads_many_rows, separate_portions};
+use meridian_planner_physical::shuffle::{next_portions, reads_many_rows};
 
 use crate::executors::executor::WriteExecutor;
 use crate::executors::write_context::WriteContext;
 use crate::parts::policies::PolicyChecks;
 use crate::parts::rows::RowMaker;
+use crate::parts::shippable::with_shippable_projections;
 use crate::parts::writer::TableWriter;
 use crate::plan::{RowOrder, WritePlan};
 
@@ -49,6 +50,7 @@ impl WriteExecutor<'_> {
             };
             let node = self.host.node();
             let plan = node.plan_uncut(node.base_state(), &logical, context.cancel).await?;
+            let plan = with_shippable_projections(plan)?;
 
             let maker = self.maker_for(insert, &PolicyChecks::default(), context)?;
             let sink = maker.sink_for(plan.schema(), node.base_state())?;
@@ -74,19 +76,19 @@ impl WriteExecutor<'_> {
         &mut self,
         writer: &mut TableWriter,
         maker: RowMaker,
-        mut rows: RowStream,
+        rows: RowStream,
     ) -> Result<(), SqlError> {
+        let mut rows = rows.fuse();
         let mut sparse = SparseRowBuffer::default();
         self.renew_command(&mut writer.snapshot);
 
         loop {
-            let next = self.writes(&mut writer.own).unless_failed(rows.try_next()).await?;
-            let Some(batch) = next? else { break };
-            let (given, portions) = separate_portions(batch, maker.given.len())?;
+            let next = self.writes(&mut writer.own).unless_failed(next_portions(&mut rows, maker.given.len())).await?;
+            let Some((given, portions)) = next? else { break };
 
-            for portion in portions {
+            if !portions.is_empty() {
                 let stamp = writer.snapshot.stamp();
-                let row_count = self.writes(&mut writer.own).send_held(&writer.table, portion, stamp).await?;
+                let row_count = self.writes(&mut writer.own).send_held(&writer.table, portions, stamp).await?;
                 writer.row_count += row_count;
                 self.host.node().usage().note_rows(&writer.table, row_count, 0, 0);
             }

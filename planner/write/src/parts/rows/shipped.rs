@@ -14,6 +14,7 @@ use datafusion::physical_plan::empty::EmptyExec;
 use meridian_hyperfunctions::modifiers::round_time;
 use meridian_hyperfunctions::texts::cast_text;
 use meridian_planner_base::error::SqlError;
+use meridian_planner_binder::side_effects::StateAccess;
 use meridian_planner_logical::row_expressions::loose_columns;
 use meridian_planner_physical::shuffle::RowSink;
 use meridian_proto::modifier::TypeModifier;
@@ -98,7 +99,9 @@ impl RowMaker {
     /// The completion of an INSERT's rows on data nodes, for a query with this schema. `None` if it needs the gateway.
     pub(crate) fn sink_for(&self, query: SchemaRef, state: &SessionState) -> Result<Option<RowSink>, SqlError> {
         let has_records = self.types.iter().any(|sql_type| sql_type.record().is_some());
-        if has_records || self.is_draft || !self.accesses.is_empty() || query.fields().len() != self.given.len() {
+        // A setting has become a constant.
+        let needs_session = self.accesses.iter().any(|access| *access != StateAccess::ReadSetting);
+        if has_records || self.is_draft || needs_session || query.fields().len() != self.given.len() {
             return Ok(None);
         }
 
