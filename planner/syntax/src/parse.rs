@@ -160,13 +160,11 @@ fn parse_statement(cursor: &mut TokenCursor) -> Result<Statement, SqlError> {
         "create" | "alter" | "drop" if cursor.is_word_at(1, "database") => databases::database(cursor, &word),
         "create" | "alter" | "drop" if cursor.is_word_at(1, "policy") => parse_policy(cursor, &word),
         "drop" if cursor.is_word_at(1, "extension") => drop_extensions(cursor),
-        "create" | "alter" | "drop" | "checkpoint" if let Some(tag) = tuning::tag_of_idle(cursor) => {
-            Ok(Statement::Nothing { tag })
-        }
+        "create" | "alter" | "drop" if cursor.is_word_at(1, "statistics") => tuning::statistics(cursor, &word),
+        // Every acknowledged write is durable already.
+        "checkpoint" if cursor.rest().len() == 1 => Ok(Statement::Nothing { tag: "CHECKPOINT" }),
         "create" | "alter" | "drop" | "refresh" if is_about_aggregate(cursor) => materialized_view(cursor, &word),
-        // Data nodes place their files themselves.
-        "create" if cursor.is_word_at(1, "tablespace") => Ok(ignored("CREATE TABLESPACE")),
-        "drop" if cursor.is_word_at(1, "tablespace") => Ok(ignored("DROP TABLESPACE")),
+        "create" | "drop" if cursor.is_word_at(1, "tablespace") => tuning::tablespace(cursor, &word),
         "alter" if cursor.eat_words(&["alter", "extension", "timescaledb", "update"]) => Ok(ignored("ALTER EXTENSION")),
         "alter" if cursor.eat_words(&["alter", "foreign", "data", "wrapper", "timescaledb_fdw", "options"]) => {
             cursor.expect(&Token::LParen)?;
@@ -644,7 +642,7 @@ fn explain_options(cursor: &mut TokenCursor) -> Result<Vec<(String, Option<Strin
     let mut options = Vec::new();
     cursor.skip(1);
     loop {
-        let name = cursor.identifier()?;
+        let name = cursor.any_word()?;
         let value = match cursor.peek() {
             Some(Token::Comma | Token::RParen) | None => None,
             _ => Some(single_value(cursor)?),

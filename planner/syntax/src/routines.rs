@@ -6,6 +6,7 @@ mod reading;
 mod conditions;
 pub mod names;
 pub mod expressions;
+mod written_parts;
 pub mod program;
 pub mod plpgsql;
 pub mod aggregate;

@@ -35,7 +35,7 @@ pub use raw_client::{RawClient, StalledReader};
 pub use rehearsal::{ask_three_times, rows_three_times};
 pub use relay::{HopCount, LockstepRelay};
 pub use s3::{HttpFault, HttpRequest, S3Server};
-pub use script::{AnswerOracle, WriteMode, record_script, run_script, run_writes_together};
+pub use script::{AnswerOracle, WriteMode, record_script, run_script, run_writes_together, statements_of};
 pub use session_pair::{SessionPair, SqlAnswer, answer};
 pub use small_disk::SmallDisk;
 pub use sql::{SqlClient, error_of, sqlstate_of};

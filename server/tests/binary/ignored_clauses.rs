@@ -40,7 +40,7 @@ const STATEMENTS: &[(&str, &[&str])] = &[
     ("SELECT * FROM (VALUES (1.5)) x (a float8)", &["a type in a list of column aliases"]),
     (
         "SELECT * FROM t WITH (INDEX(t_pkey)) LIMIT 1 FETCH FIRST 1 ROW ONLY",
-        &["FETCH beside an equal LIMIT", "a table hint"],
+        &["a table hint", "FETCH beside an equal LIMIT"],
     ),
     ("SELECT 'a' LIKE ANY (ARRAY['a']) ESCAPE '\\'", &["ESCAPE with ANY or ALL"]),
     ("CREATE INDEX ON t (id) WHERE missing", &["column \"missing\" does not exist, so a part of the index"]),
@@ -49,7 +49,7 @@ const STATEMENTS: &[(&str, &[&str])] = &[
     ("CREATE OR ALTER ALGORITHM = MERGE VIEW w AS TABLE t", &["ALGORITHM"]),
     (
         "CREATE TABLE c (id serial DEFAULT NULL) STORED AS PARQUET",
-        &["a file format of a table", "DEFAULT NULL of a serial column"],
+        &["DEFAULT NULL of a serial column", "a file format of a table"],
     ),
     ("CREATE FUNCTION f() RETURNS int COST 5 RETURN 1", &["COST or ROWS of a routine"]),
     ("ALTER FUNCTION f PARALLEL SAFE", &["PARALLEL"]),

@@ -80,6 +80,7 @@ mod manual;
 mod membership;
 mod memory;
 mod migrations;
+mod mutated_statements;
 mod notifications;
 mod numerics;
 mod older_catalog;

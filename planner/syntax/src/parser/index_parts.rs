@@ -37,7 +37,7 @@ impl Parser<'_> {
     }
 
     /// PostgreSQL demands parentheses around all but a column or a call.
-    fn indexed_value(&mut self) -> Parsed<Expr> {
+    pub(crate) fn indexed_value(&mut self) -> Parsed<Expr> {
         let is_call = matches!(self.token(), Token::Word(_)) && self.opens_at(self.name_length());
         let is_column = match self.token_at(1) {
             Token::Word(_) if self.keyword() == K::INTERVAL => true,

@@ -5,7 +5,9 @@ use meridian_proto::sqlstate::{INVALID_FUNCTION_DEFINITION, SYNTAX_ERROR};
 use sqlparser::tokenizer::Token;
 
 use super::reading::{list, literal, name, qualified, text_until};
+use super::written_parts::check_type;
 use crate::ignored_clauses::note_ignored;
+use crate::leniency::SyntaxExtension;
 use crate::name::QualifiedName;
 pub use crate::parts::routines::AggregateOptions;
 use crate::tokens::TokenCursor;
@@ -20,8 +22,11 @@ impl AggregateOptions {
         let (mut options, mut base) = (Self::default(), None);
         cursor.expect(&Token::LParen)?;
         list(cursor, |cursor| {
-            let option = cursor.identifier()?.to_lowercase();
+            let option = cursor.any_word()?.to_lowercase();
             let has_value = cursor.eat(&Token::Eq);
+            if !has_value && !matches!(cursor.peek(), Some(Token::Comma | Token::RParen)) {
+                SyntaxExtension::MissingWord.note();
+            }
             match option.as_str() {
                 "sfunc" | "sfunc1" => options.step = function(cursor)?,
                 "finalfunc" => options.finish = Some(function(cursor)?),
@@ -31,7 +36,11 @@ impl AggregateOptions {
                 "finalfunc_extra" => options.finish_takes_arguments = !has_value || is_true(&value(cursor)?)?,
                 "hypothetical" => return Err(no_ordered_sets()),
                 hint if HINTS.split_whitespace().any(|known| known == hint) => {
-                    has_value.then(|| value(cursor)).transpose()?;
+                    if has_value && hint == "sortop" {
+                        text_until(cursor, &[",", ")"])?;
+                    } else if has_value {
+                        value(cursor)?;
+                    }
                     note_ignored("a hint for the planner in CREATE AGGREGATE");
                 }
                 other => {
@@ -79,7 +88,14 @@ fn function(cursor: &mut TokenCursor) -> Result<QualifiedName, SqlError> {
 
 /// A string, or else the text of a type or a number.
 fn value(cursor: &mut TokenCursor) -> Result<String, SqlError> {
-    cursor.string().map_or_else(|| text_until(cursor, &[",", ")"]).map(str::to_owned), Ok)
+    if let Some(text) = cursor.string() {
+        return Ok(text);
+    }
+    let text = text_until(cursor, &[",", ")"])?;
+    if text.trim_start_matches(['-', '+', ' ']).parse::<f64>().is_err() {
+        check_type(text)?;
+    }
+    Ok(text.to_owned())
 }
 
 fn is_true(text: &str) -> Result<bool, SqlError> {

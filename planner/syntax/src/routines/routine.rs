@@ -8,8 +8,10 @@ use sqlparser::tokenizer::Token;
 
 use super::aggregate::no_ordered_sets;
 use super::reading::{ahead, enclosed, list, literal, name, qualified, string, text_until, until};
+use super::written_parts::{check_expression, check_type};
 use crate::grammar::SqlGrammar;
 use crate::ignored_clauses::{ignore, note_ignored};
+use crate::leniency::SyntaxExtension;
 use crate::parts::routines::AggregateOptions;
 pub use crate::parts::routines::{ParameterMode, RoutineDefinition, RoutineName, RoutineParameter};
 use crate::tokens::{TokenCursor, tokenize};
@@ -152,7 +154,10 @@ impl RoutineDefinition {
             } else if cursor.eat_word("language") {
                 routine.language = language(cursor)?;
             } else if cursor.eat_word("return") {
-                (routine.language, body) = ("sql".to_owned(), Some(format!("SELECT {}", text_until(cursor, &[])?)));
+                let value = text_until(cursor, &[])?;
+                check_expression(value)?;
+                routine.language = "sql".to_owned();
+                body = Some(format!("SELECT {value}"));
             } else {
                 routine.read_option(cursor)?;
             }
@@ -193,7 +198,7 @@ impl RoutineDefinition {
 
     fn read_option(&mut self, cursor: &mut TokenCursor) -> Result<(), SqlError> {
         let unknown = cursor.error();
-        match cursor.identifier()?.as_str() {
+        match cursor.any_word()?.as_str() {
             "volatile" => self.stability = None,
             "stable" => self.stability = Some("STABLE"),
             "immutable" => self.stability = Some("IMMUTABLE"),
@@ -313,6 +318,9 @@ fn aggregate_parameters(cursor: &mut TokenCursor) -> Result<Vec<RoutineParameter
     if ahead(cursor, 1) == "*" {
         return enclosed(cursor, |cursor| cursor.expect(&Token::Mul)).map(|_| Vec::new());
     }
+    if ahead(cursor, 1) == ")" {
+        SyntaxExtension::EmptyList.note();
+    }
     let inside = &mut TokenCursor::new(cursor.text, cursor.rest().get(1..).unwrap_or_default());
     until(inside, &[")", "order"]);
     if inside.is_word("order") { Err(no_ordered_sets()) } else { enclosed(cursor, RoutineParameter::read) }
@@ -351,6 +359,7 @@ impl RoutineName {
             if is_aggregate { aggregate_parameters(cursor) } else { enclosed(cursor, RoutineParameter::read) }
         };
         let parameters = (cursor.peek() == Some(&Token::LParen)).then(|| read(cursor)).transpose()?;
+        parameters.iter().flatten().try_for_each(|parameter| check_type(&parameter.type_name))?;
         let types = parameters.map(|all| {
             all.into_iter().filter(RoutineParameter::is_input).map(|parameter| parameter.type_name).collect()
         });

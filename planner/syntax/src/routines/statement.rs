@@ -7,7 +7,9 @@ use super::names::lone_expression;
 use super::plpgsql::parse_program;
 use super::reading::{ahead, list, name, string, text_until};
 use super::routine::language;
+use super::written_parts::{check_expression, check_type};
 use crate::ignored_clauses::ignore;
+use crate::leniency::SyntaxExtension;
 use crate::name::object_name;
 pub use crate::parts::routines::{CallStatement, RoutineChange, RoutineDdl, TriggerChange};
 use crate::parts::routines::{CreateTrigger, RoutineDefinition, RoutineName};
@@ -28,7 +30,7 @@ impl RoutineStatement {
             return block(cursor).map(|program| Some(Self::Do(program)));
         }
         let replaces = verb == "create" && cursor.eat_words(&["or", "replace"]);
-        let _ = verb == "comment" && cursor.eat_word("on");
+        let lacks_on = verb == "comment" && !cursor.eat_word("on");
         let noun = ahead(cursor, 0);
         let change = match (verb, noun.as_str()) {
             ("create", "function" | "procedure" | "aggregate") => {
@@ -48,6 +50,11 @@ impl RoutineStatement {
         };
         let Some(change) = change else { return Ok(None) };
         cursor.expect_end()?;
+        check_written_parts(&change)?;
+        if lacks_on {
+            SyntaxExtension::MissingWord.note();
+        }
+
         let tag = if verb == "comment" { verb.to_owned() } else { format!("{verb} {noun}") };
         Ok(Some(Self::Define { tag: tag.to_uppercase(), change: Box::new(change) }))
     }
@@ -74,6 +81,21 @@ impl CallStatement {
         let is_distinct = *duplicate_treatment == Some(ast::DuplicateTreatment::Distinct);
         ignore(&[(is_distinct || !clauses.is_empty(), "DISTINCT or ORDER BY outside of an aggregate")]);
         Some(Self { name: object_name(name).ok()?, arguments: args.clone() })
+    }
+}
+
+fn check_written_parts(change: &RoutineDdl) -> Result<(), SqlError> {
+    match change {
+        RoutineDdl::CreateRoutine { routine, .. } => {
+            routine.type_names().try_for_each(|name| check_type(name))?;
+            routine
+                .parameters
+                .iter()
+                .filter_map(|parameter| parameter.default.as_deref())
+                .try_for_each(check_expression)
+        }
+        RoutineDdl::CreateTrigger(create) => create.trigger.condition.as_deref().map_or(Ok(()), check_expression),
+        _ => Ok(()),
     }
 }
 

@@ -74,8 +74,7 @@ fn defining_query(cursor: &mut TokenCursor) -> Result<(Arc<ast::Query>, bool), S
 fn create(cursor: &mut TokenCursor) -> Result<Statement, SqlError> {
     let if_not_exists = cursor.eat_words(&["if", "not", "exists"]);
     let name = qualified(cursor)?;
-    let list = if cursor.eat(&Token::LParen) { cursor.up_to_close()? } else { &[] };
-    let columns = column_names(&mut TokenCursor::new(cursor.text, list))?;
+    let columns = column_names(cursor)?;
     let mut options = if cursor.eat_word("with") { options(cursor)? } else { Vec::new() };
     if take_flag(&mut options, "continuous")? != Some(true) {
         if let Some(option) = options.iter().find(|option| !option.tunes_heap()) {

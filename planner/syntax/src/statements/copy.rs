@@ -172,7 +172,7 @@ fn parse_options(cursor: &mut TokenCursor) -> Result<CopyClauses, SqlError> {
 }
 
 fn parse_option(cursor: &mut TokenCursor, said: &mut CopyClauses) -> Result<(), SqlError> {
-    let name = cursor.identifier()?;
+    let name = cursor.any_word()?;
     ignore(&[(said.names.contains(&name), "an option before its repetition")]);
     said.names.push(name.clone());
     match name.as_str() {

@@ -31,8 +31,9 @@ pub(crate) fn parse_create_table(start: &TokenCursor) -> Result<Statement, SqlEr
 
     // Only the words after the list tell whether it has definitions or mere names.
     let mut list = cursor.clone();
-    let has_list = cursor.eat(&Token::LParen);
-    let inside = if has_list { cursor.up_to_close()? } else { &[] };
+    if cursor.eat(&Token::LParen) {
+        cursor.up_to_close()?;
+    }
     reject_unbuilt_forms(&mut cursor, &table)?;
 
     ignore(&[(cursor.eat_words(&["using", "heap"]), "USING heap")]);
@@ -51,7 +52,7 @@ pub(crate) fn parse_create_table(start: &TokenCursor) -> Result<Statement, SqlEr
         if !options.is_empty() {
             return Err(SqlError::unsupported("this form of CREATE TABLE AS is not supported"));
         }
-        let columns = if has_list { column_names(&mut TokenCursor::new(cursor.text, inside))? } else { Vec::new() };
+        let columns = column_names(&mut list)?;
         let create = CreateTableAs { table, columns, query: (), has_rows, on_commit, if_not_exists };
         if cursor.eat_word("execute") {
             return parse_execute(&mut cursor, Some(create));
@@ -172,9 +173,16 @@ fn on_commit(cursor: &mut TokenCursor, table: &QualifiedName) -> Result<OnCommit
     found.map(|(_, action)| action).ok_or_else(|| cursor.error())
 }
 
+/// `[(column, ...)]`
 pub(crate) fn column_names(cursor: &mut TokenCursor) -> Result<Vec<String>, SqlError> {
     let mut names = Vec::new();
-    while !cursor.is_end() {
+    if !cursor.eat(&Token::LParen) {
+        return Ok(names);
+    }
+    if cursor.peek() == Some(&Token::RParen) {
+        SyntaxExtension::EmptyList.note();
+    }
+    while !cursor.eat(&Token::RParen) {
         if !names.is_empty() {
             cursor.expect(&Token::Comma)?;
         }

@@ -108,7 +108,7 @@ pub(crate) fn comment_on(cursor: &mut TokenCursor) -> Result<Statement, SqlError
     cursor.skip(1);
     cursor.expect_word("on")?;
     let is_materialized = cursor.is_word_at(1, "view") && cursor.eat_word("materialized");
-    let on = match cursor.identifier()?.as_str() {
+    let on = match cursor.any_word()?.as_str() {
         "table" => CommentTarget::Table(qualified(cursor)?),
         "view" if is_materialized => CommentTarget::Materialized(qualified(cursor)?),
         "database" => CommentTarget::Database(cursor.identifier()?),
@@ -129,6 +129,8 @@ pub(crate) fn comment_on(cursor: &mut TokenCursor) -> Result<Statement, SqlError
         }
         // pg_dump repeats the comment that the built-in extension has.
         "extension" => {
+            cursor.identifier()?;
+            comment_text(cursor)?;
             note_ignored("COMMENT ON EXTENSION");
             return Ok(Statement::Nothing { tag: "COMMENT" });
         }
@@ -137,10 +139,13 @@ pub(crate) fn comment_on(cursor: &mut TokenCursor) -> Result<Statement, SqlError
             CommentTarget::Object(SchemaObjectKind::parse(word).ok_or_else(unsupported)?, qualified(cursor)?)
         }
     };
+    Ok(Statement::Comment { on, text: comment_text(cursor)? })
+}
+
+fn comment_text(cursor: &mut TokenCursor) -> Result<String, SqlError> {
     cursor.expect_word("is")?;
     let text = if cursor.eat_word("null") { String::new() } else { cursor.string().ok_or_else(|| cursor.error())? };
-    cursor.expect_end()?;
-    Ok(Statement::Comment { on, text })
+    cursor.expect_end().map(|()| text)
 }
 
 pub(crate) fn qualified(cursor: &mut TokenCursor) -> Result<QualifiedName, SqlError> {

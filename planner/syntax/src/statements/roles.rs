@@ -8,7 +8,9 @@ use sqlparser::tokenizer::Token;
 use super::set::{parameter_name, set};
 use crate::grammar::is_legacy;
 use crate::ignored_clauses::{ignore, note_ignored};
+use crate::leniency::SyntaxExtension;
 use crate::name::QualifiedName;
+use crate::parser::{Parser, read};
 pub use crate::parts::roles::{
     GrantTarget, GrantTargets, MemberChange, PrivilegeChange, RoleOptions, RoleSpec, RoleStatement, SettingChange,
 };
@@ -73,7 +75,7 @@ fn options(cursor: &mut TokenCursor) -> Result<RoleOptions, SqlError> {
     let mut options = RoleOptions::default();
     let _ = cursor.eat_word("with");
     while !cursor.is_end() {
-        let word = cursor.identifier()?;
+        let word = cursor.any_word()?;
         let (is_on, flag) = word.strip_prefix("no").map_or((true, word.as_str()), |flag| (false, flag));
         match flag {
             "superuser" => options.is_superuser = Some(is_on),
@@ -109,7 +111,9 @@ fn other_option(cursor: &mut TokenCursor, word: &str, options: &mut RoleOptions)
             options.valid_until = Some(cursor.string().ok_or_else(|| cursor.error())?);
         }
         "in" => {
-            let _ = cursor.eat_word("role") || cursor.eat_word("group");
+            if !cursor.eat_word("role") && !cursor.eat_word("group") {
+                SyntaxExtension::MissingWord.note();
+            }
             options.groups.extend(list(cursor, role)?);
         }
         "role" | "user" | "admin" => {
@@ -128,7 +132,7 @@ fn other_option(cursor: &mut TokenCursor, word: &str, options: &mut RoleOptions)
 /// `ALTER` of a role, of default privileges, or of the owner of a view, sequence, schema or routine.
 pub(crate) fn alter(cursor: &mut TokenCursor) -> Result<Statement, SqlError> {
     cursor.skip(1);
-    let kind = cursor.identifier()?;
+    let kind = cursor.any_word()?;
     match kind.as_str() {
         "default" => defaults(cursor),
         "role" | "user" | "group" => alter_role(cursor, kind == "group"),
@@ -265,7 +269,9 @@ fn defaults(cursor: &mut TokenCursor) -> Result<Statement, SqlError> {
     cursor.expect_word("privileges")?;
     let mut creators = Vec::new();
     if cursor.eat_word("for") {
-        let _ = cursor.eat_word("role") || cursor.eat_word("user");
+        if !cursor.eat_word("role") && !cursor.eat_word("user") {
+            SyntaxExtension::MissingWord.note();
+        }
         creators = list(cursor, role)?;
     }
     let schemas =
@@ -310,7 +316,7 @@ fn privileges(cursor: &mut TokenCursor, is_grant: bool, of_default: bool) -> Res
 
 /// Returns a privilege on whole objects. One with a list of columns is added to `columns` instead.
 fn privilege(cursor: &mut TokenCursor, columns: &mut Vec<(String, Privileges)>) -> Result<Privileges, SqlError> {
-    let word = cursor.identifier()?;
+    let word = cursor.any_word()?;
     let unknown = || SqlError::new(SYNTAX_ERROR, format!("unrecognized privilege type \"{word}\""));
     let named = Privileges::named(&word.to_uppercase()).ok_or_else(unknown)?;
     if !read_columns(cursor, named, columns)? {
@@ -358,11 +364,8 @@ fn targets(cursor: &mut TokenCursor) -> Result<GrantTargets, SqlError> {
             .map(GrantTargets::Objects);
     }
     for word in ["type", "domain", "language"] {
-        if has_kind && cursor.is_word(word) {
-            // Up to TO or FROM.
-            while !cursor.is_end() && !cursor.is_word("to") && !cursor.is_word("from") {
-                cursor.skip(1);
-            }
+        if has_kind && cursor.eat_word(word) {
+            read(cursor, |parser| parser.list(Parser::data_type))?;
             return Ok(GrantTargets::Open);
         }
     }
@@ -379,7 +382,7 @@ fn targets(cursor: &mut TokenCursor) -> Result<GrantTargets, SqlError> {
 
 /// `TABLES`, `SEQUENCES` and so on.
 fn default_class(cursor: &mut TokenCursor) -> Result<GrantTargets, SqlError> {
-    let word = cursor.identifier()?;
+    let word = cursor.any_word()?;
     Ok(match word.as_str() {
         "tables" => GrantTargets::AllIn(ObjectClass::Relation, vec![]),
         "sequences" => GrantTargets::AllIn(ObjectClass::Sequence, vec![]),

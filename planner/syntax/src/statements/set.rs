@@ -4,6 +4,7 @@ use meridian_planner_base::error::SqlError;
 use meridian_proto::sqlstate::SYNTAX_ERROR;
 use sqlparser::tokenizer::Token;
 
+use crate::leniency::SyntaxExtension;
 use crate::parts::settings::{SetValue, SqlIsolation, TransactionModes};
 use crate::statement::Statement;
 use crate::tokens::TokenCursor;
@@ -18,12 +19,15 @@ pub(crate) fn transaction_modes(cursor: &mut TokenCursor) -> Result<TransactionM
         } else if cursor.eat_words(&["read", "write"]) {
             modes.read_only = Some(false);
         } else if modes.as_of.is_none() && cursor.eat_words(&["as", "of", "system", "time"]) {
+            SyntaxExtension::OtherFeature.note();
             modes.as_of = Some(cursor.string().ok_or_else(|| cursor.error())?);
         } else if cursor.eat_words(&["not", "deferrable"]) || cursor.eat_word("deferrable") {
         } else {
             return Err(cursor.error());
         }
-        let _ = cursor.eat(&Token::Comma);
+        if cursor.eat(&Token::Comma) && cursor.is_end() {
+            SyntaxExtension::EmptyList.note();
+        }
     }
     Ok(modes)
 }
@@ -73,6 +77,9 @@ pub(crate) fn set(cursor: &mut TokenCursor) -> Result<Statement, SqlError> {
             let id = cursor.string().ok_or_else(|| cursor.error())?;
             return cursor.expect_end().map(|()| Statement::ImportSnapshot { id });
         }
+        if cursor.is_end() {
+            SyntaxExtension::EmptyList.note();
+        }
         return Ok(Statement::SetTransaction { modes: transaction_modes(cursor)?, session: false });
     }
     if cursor.eat_words(&["time", "zone"]) {
@@ -99,6 +106,9 @@ pub(crate) fn set(cursor: &mut TokenCursor) -> Result<Statement, SqlError> {
         let value = set_value(cursor)?;
         cursor.expect_end()?;
         return Ok(Statement::Set { name: "role".to_owned(), value, local });
+    }
+    if cursor.is_word("authorization") {
+        SyntaxExtension::MissingWord.note();
     }
     if cursor.eat_word("authorization") || cursor.eat_words(&["session", "authorization"]) {
         let value = set_value(cursor)?;

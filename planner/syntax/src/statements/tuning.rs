@@ -5,19 +5,84 @@ use meridian_planner_base::error::SqlError;
 use sqlparser::tokenizer::Token;
 
 use crate::ignored_clauses::note_ignored;
-use crate::parser::{Parser, read};
+use crate::leniency::SyntaxExtension;
+use crate::parser::{Parsed, Parser, TextOrigin, read, read_all};
+use crate::statement::Statement;
 use crate::tokens::TokenCursor;
 
 pub(super) const TUNING: &str = "tuning of storage, statistics or replication";
 
-/// The tag of a whole statement that has nothing to do. Every acknowledged write is durable already.
-pub(crate) fn tag_of_idle(cursor: &TokenCursor) -> Option<&'static str> {
-    if cursor.is_word("checkpoint") {
-        return (cursor.rest().len() == 1).then_some("CHECKPOINT");
+/// CREATE, ALTER or DROP STATISTICS. `verb` is the first word.
+pub(crate) fn statistics(cursor: &mut TokenCursor, verb: &str) -> Result<Statement, SqlError> {
+    cursor.skip(2);
+    let (tag, rule): (&str, fn(&mut Parser) -> Parsed<()>) = match verb {
+        "create" => ("CREATE STATISTICS", new_statistics),
+        "alter" => ("ALTER STATISTICS", changed_statistics),
+        _ => ("DROP STATISTICS", dropped_names),
+    };
+    read_all(TextOrigin::Client, cursor, rule)?;
+    note_ignored(tag);
+    Ok(Statement::Nothing { tag })
+}
+
+/// CREATE or DROP TABLESPACE. Data nodes place their files themselves.
+pub(crate) fn tablespace(cursor: &mut TokenCursor, verb: &str) -> Result<Statement, SqlError> {
+    cursor.skip(2);
+    let (tag, rule): (&str, fn(&mut Parser) -> Parsed<()>) = match verb {
+        "create" => ("CREATE TABLESPACE", new_tablespace),
+        _ => ("DROP TABLESPACE", dropped_names),
+    };
+    read_all(TextOrigin::Client, cursor, rule)?;
+    note_ignored(tag);
+    Ok(Statement::Nothing { tag })
+}
+
+fn new_statistics(parser: &mut Parser) -> Parsed<()> {
+    parser.eat_words(&["if", "not", "exists"]);
+    if parser.is_word("on") || parser.is(&Token::LParen) {
+        parser.require(SyntaxExtension::MissingWord)?;
+    } else {
+        parser.relation_name()?;
     }
-    let tags = [("create", "CREATE STATISTICS"), ("alter", "ALTER STATISTICS"), ("drop", "DROP STATISTICS")];
-    let found = tags.into_iter().find(|(verb, _)| cursor.is_word(verb) && cursor.is_word_at(1, "statistics"));
-    found.map(|(_, tag)| tag).inspect(|tag| note_ignored(tag))
+    if parser.is(&Token::LParen) {
+        parser.parenthesized_list(Parser::column_name)?;
+    }
+
+    parser.expect_word("on")?;
+    parser.list(Parser::indexed_value)?;
+    parser.expect_word("from")?;
+    parser.list(Parser::table_name).map(drop)
+}
+
+fn changed_statistics(parser: &mut Parser) -> Parsed<()> {
+    parser.eat_words(&["if", "exists"]);
+    parser.relation_name()?;
+    let named: [&[&str]; 3] = [&["owner", "to"], &["rename", "to"], &["set", "schema"]];
+    if named.into_iter().any(|words| parser.eat_words(words)) {
+        return parser.any_word().map(drop);
+    }
+    if parser.is_word_at(1, "statistics") && tunes_column(parser)? { Ok(()) } else { Err(parser.error()) }
+}
+
+fn new_tablespace(parser: &mut Parser) -> Parsed<()> {
+    parser.column_name()?;
+    if parser.eat_word("owner") {
+        parser.any_word()?;
+    }
+    parser.expect_word("location")?;
+    if parser.string().is_none() {
+        return Err(parser.error());
+    }
+    if parser.eat_word("with") { parser.skip_options() } else { Ok(()) }
+}
+
+fn dropped_names(parser: &mut Parser) -> Parsed<()> {
+    parser.eat_words(&["if", "exists"]);
+    parser.list(Parser::relation_name)?;
+    if !parser.eat_word("cascade") {
+        parser.eat_word("restrict");
+    }
+    Ok(())
 }
 
 /// Reads an action of ALTER TABLE if it only tunes, and else nothing. Returns the column that it names, if any.

@@ -9,6 +9,7 @@ use sqlparser::tokenizer::Token;
 
 use super::create_table::column_names;
 use crate::ignored_clauses::ignore;
+use crate::leniency::SyntaxExtension;
 use crate::name::QualifiedName;
 use crate::statement::{ReindexStatement, ReindexTarget, Statement};
 use crate::tokens::TokenCursor;
@@ -29,7 +30,10 @@ pub(crate) fn vacuum(cursor: &mut TokenCursor) -> Result<Statement, SqlError> {
         ignore(&[(!options.is_end(), "an option of VACUUM or ANALYZE")]);
     }
     ignore(&["FULL", "FREEZE", "VERBOSE"].map(|option| (cursor.eat_word(option), option)));
-    let _ = cursor.eat_word("analyze") || cursor.eat_word("analyse");
+    let has_analyze = cursor.eat_word("analyze") || cursor.eat_word("analyse");
+    if has_analyze && tag == "ANALYZE" {
+        SyntaxExtension::ClauseOrder.note();
+    }
     let mut queries = Vec::new();
     while !cursor.is_end() && (queries.is_empty() || cursor.eat(&Token::Comma)) {
         queries.push(query_of_table(cursor)?);
@@ -100,7 +104,6 @@ fn database_name(cursor: &mut TokenCursor) -> Result<Option<String>, SqlError> {
 fn query_of_table(cursor: &mut TokenCursor) -> Result<(QualifiedName, Arc<ast::Query>), SqlError> {
     let (schema, name) = cursor.qualified()?;
     let table = QualifiedName { schema, name };
-    let list = if cursor.eat(&Token::LParen) { cursor.up_to_close()? } else { &[] };
-    let query = columns_query(&table, &column_names(&mut TokenCursor::new(cursor.text, list))?)?;
+    let query = columns_query(&table, &column_names(cursor)?)?;
     Ok((table, query))
 }

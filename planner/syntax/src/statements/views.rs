@@ -9,6 +9,7 @@ use super::compression_settings::{StorageParameter, boolean, definitions, invali
 use super::create_table::{column_names, placed};
 use crate::grammar::is_legacy;
 use crate::ignored_clauses::{ignore, note_ignored};
+use crate::leniency::SyntaxExtension;
 use crate::name::QualifiedName;
 use crate::parts::objects::{CreateObject, NewObject};
 use crate::parts::table_changes::{OptionChange, TableAction, TableChange};
@@ -37,8 +38,7 @@ pub(crate) fn create_view(start: &TokenCursor) -> Result<Option<Statement>, SqlE
     let (schema, name) = cursor.qualified()?;
     let if_not_exists = if_not_exists || cursor.eat_words(&["if", "not", "exists"]);
     let copies_grants = cursor.eat_words(&["copy", "grants"]);
-    let list = if cursor.eat(&Token::LParen) { cursor.up_to_close()? } else { &[] };
-    let columns = column_names(&mut TokenCursor::new(cursor.text, list))?;
+    let columns = column_names(cursor)?;
     // A replaced view always keeps its grants.
     ignore(&[(copies_grants || cursor.eat_words(&["copy", "grants"]), "COPY GRANTS")]);
     let mut written = if cursor.eat_word("with") { option_list(cursor)? } else { Vec::new() };
@@ -66,6 +66,9 @@ fn view_modifiers(cursor: &mut TokenCursor) -> Option<ViewModifiers> {
     let (mut has_scope, mut has_algorithm, mut has_security) = (false, false, false);
     while !cursor.eat_word("view") {
         if cursor.eat_word("temp") || cursor.eat_word("temporary") {
+            if is_temporary {
+                SyntaxExtension::ClauseOrder.note();
+            }
             is_temporary = true;
         } else if cursor.eat_word("local") || cursor.eat_word("global") {
             has_scope = true;
@@ -83,6 +86,9 @@ fn view_modifiers(cursor: &mut TokenCursor) -> Option<ViewModifiers> {
         } else if !(is_legacy() && ["transient", "volatile"].iter().any(|word| cursor.eat_word(word))) {
             return None;
         }
+    }
+    if has_algorithm || has_security {
+        SyntaxExtension::IdleClause.note();
     }
     ignore(&[(has_algorithm, "ALGORITHM"), (has_security, "SQL SECURITY DEFINER")]);
     (is_temporary || !has_scope || is_legacy()).then_some(ViewModifiers { is_temporary, options })

@@ -147,6 +147,11 @@ pub async fn record_script(postgres: &SqlClient, text: &str) -> String {
     answers
 }
 
+/// The statements of a script, each with its semicolon.
+pub fn statements_of(text: &str) -> Vec<String> {
+    steps(text).into_iter().map(|step| step.sql).collect()
+}
+
 impl Step {
     /// Whether the step is one statement that writes.
     fn is_write(&self) -> bool {

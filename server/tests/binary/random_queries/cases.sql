@@ -102,7 +102,7 @@ SELECT k, sum(x) = 'NaN', avg(x) > 0 FROM a, (VALUES ('inf'::float8), ('-inf')) 
 SELECT sum(x) OVER (ORDER BY x) > 0, avg(x) OVER (ORDER BY x ROWS 1 PRECEDING) > 0 FROM (VALUES ('inf'::float8), ('-inf')) t (x);
 SELECT count(*), count(DISTINCT x) FROM (SELECT 'inf'::float8 * (k - 1) AS x FROM a UNION ALL SELECT 'NaN') q JOIN (VALUES ('NaN'::float8)) t (x) USING (x);
 
--- Forms that sqlparser reads in another way
+-- Forms that other dialects read in another way
 SELECT id FROM a WHERE k IN ((SELECT min(k) FROM a), (SELECT max(k) FROM a)) OR v NOT IN ((SELECT min(v) FROM a) + 1, 3);
 SELECT id FROM a WHERE k IN ((SELECT k FROM b)) AND v IN ((SELECT 1) UNION (SELECT 2));
 SELECT false = s ~ 'a', s ~~ 'a%' IN (true), s || 'b' !~* 'AB' IS NULL FROM a;

@@ -34,7 +34,5 @@ SELECT enum_range(l, NULL), enum_range(NULL, l), enum_range('high', l) FROM unne
 -- Forms that are not built are named.
 --! CREATE OR REPLACE RULE quiet AS ON DELETE TO levels DO INSTEAD NOTHING;
 --> error 0A000
---! SELECT 1 FETCH FIRST (1 + 1) ROWS ONLY;
---> error 0A000
---! SELECT * FROM jsonb_to_record('{}') AS (a int);
+--! SELECT * FROM ROWS FROM (generate_series(1, 2));
 --> error 0A000
