@@ -57,8 +57,13 @@ impl Binder<'_> {
         self.resolve(&name, true, OverloadArguments { values, ..OverloadArguments::default() })
     }
 
-    pub(super) fn call(&mut self, name: &ast::ObjectName, arguments: OverloadArguments) -> Result<BoundExpr> {
-        self.resolve(&object_name(name)?, function_name(name).is_some(), arguments)
+    pub(super) fn call(&mut self, written: &ast::ObjectName, mut arguments: OverloadArguments) -> Result<BoundExpr> {
+        let name = object_name(written)?;
+        if name.schema.as_deref() == Some("pg_catalog") {
+            let values = arguments.values.into_iter().map(|value| self.without_citext(&name.name, value));
+            arguments.values = values.collect::<Result<_>>()?;
+        }
+        self.resolve(&name, function_name(written).is_some(), arguments)
     }
 
     /// A built-in function that takes the arguments comes first, unless only a user's routine fits them exactly.

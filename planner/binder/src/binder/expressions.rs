@@ -93,6 +93,7 @@ impl Binder<'_> {
             }
             Syntax::AnyOp { left, compare_op, right, is_some: _ } | Syntax::AllOp { left, compare_op, right } => {
                 let value = self.expr(left)?;
+                let value = self.operand_of(compare_op, value)?;
                 self.quantifier(&symbol_of(compare_op), value, right, matches!(written, Syntax::AllOp { .. }))
             }
             Syntax::Exists { subquery, negated } => {

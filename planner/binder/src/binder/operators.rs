@@ -42,7 +42,20 @@ impl Binder<'_> {
             return self.accessor(left, accessor);
         }
         let right = self.expr(right)?;
+        let (left, right) = (self.operand_of(op, left)?, self.operand_of(op, right)?);
         self.operate(&symbol, left, right)
+    }
+
+    /// `pg_catalog` has no operators of citext, so one that is written with that schema takes a citext as a text.
+    pub(super) fn operand_of(&mut self, op: &BinaryOperator, value: BoundExpr) -> Result<BoundExpr> {
+        let is_of_catalog = matches!(op, BinaryOperator::PGCustomBinaryOperator(parts)
+            if parts.first().is_some_and(|schema| schema.eq_ignore_ascii_case("pg_catalog")));
+        if is_of_catalog { self.without_citext(&symbol_of(op), value) } else { Ok(value) }
+    }
+
+    /// An argument for the function or operator of this name that is not the one of citext.
+    pub(super) fn without_citext(&mut self, name: &str, value: BoundExpr) -> Result<BoundExpr> {
+        if value.value_type == CITEXT && is_of_citext(name) { self.implicit(value, &ExprType::Text) } else { Ok(value) }
     }
 
     pub(super) fn operate(&mut self, symbol: &str, left: BoundExpr, right: BoundExpr) -> Result<BoundExpr> {

@@ -5,7 +5,7 @@ use crate::registry::{FunctionOverload, TypePattern};
 use crate::tree::{BoundExpr, BoundQuery, ExprKind, SublinkKind};
 use crate::types::CITEXT;
 
-const SCHEMA: &str = "public";
+pub(super) const SCHEMA: &str = "public";
 
 /// Whether a query has an operator or a function of citext.
 #[must_use]

@@ -5,7 +5,7 @@ use datafusion::common::ScalarValue;
 use meridian_hyperfunctions::quote_identifier;
 
 use super::calls::{BARE, KEYWORDS};
-use super::citext::{operator_in, schema_of, schema_of_comparison};
+use super::citext::{SCHEMA, operator_in, schema_of, schema_of_comparison};
 use super::constants::{quoted, relation_constants, text_of};
 use super::expressions::{name_of, words_of, written};
 use super::path;
@@ -13,7 +13,7 @@ use crate::casts::CastContext;
 use crate::deeper;
 use crate::registry::FunctionImpl;
 use crate::tree::{BoundCase, BoundExpr, BoundQuery, ExprKind, ResolvedCall, collation_path};
-use crate::types::{ExprType, TypeCategory};
+use crate::types::{CITEXT, ExprType, TypeCategory};
 
 pub struct ExprDeparser<'a> {
     /// A query of `bind_values` with one target, over at most one given row.
@@ -41,12 +41,12 @@ impl ExprDeparser<'_> {
             ExprKind::Column(column) => {
                 quote_identifier(&self.query.relations.first()?.columns.get(column.position)?.name)
             }
-            ExprKind::Literal(None) => format!("NULL::{}", type_name(value)?),
+            ExprKind::Literal(None) => format!("NULL::{}", self.type_name(value)?),
             // The name in `nextval('s')` is a text in the tree, and a written `::text` would ask for a late lookup.
             ExprKind::Constant(ScalarValue::Utf8(Some(name))) if self.names_relation(value) => {
                 format!("{}::regclass", quoted(name))
             }
-            ExprKind::Constant(scalar) => constant(scalar, value)?,
+            ExprKind::Constant(scalar) => self.constant(scalar, value)?,
             ExprKind::Cast(inner, _) => self.cast(inner, value)?,
             ExprKind::Collate(inner, collation) => {
                 let is_searched = (self.is_searched)(&collation.namespace);
@@ -71,7 +71,7 @@ impl ExprDeparser<'_> {
             }
             ExprKind::Case(case) => self.case(case)?,
             ExprKind::Choice(choice, values) => format!("{}({})", name_of(*choice), self.list(values)?),
-            ExprKind::Array(values) if values.is_empty() => format!("ARRAY[]::{}", type_name(value)?),
+            ExprKind::Array(values) if values.is_empty() => format!("ARRAY[]::{}", self.type_name(value)?),
             ExprKind::Array(values) => format!("ARRAY[{}]", self.list(values)?),
             ExprKind::Subscript(parts) if matches!(parts[0].node, ExprKind::Column(_)) => {
                 let mut text = self.expr(&parts[0])?;
@@ -113,11 +113,11 @@ impl ExprDeparser<'_> {
                     || (inner.value_type == ExprType::Text && inner.place.is_none()) =>
             {
                 let text = if scalar.is_null() { "NULL".to_owned() } else { quoted(&text_of(scalar, inner)?) };
-                Some(format!("{text}::{}", type_name(cast)?))
+                Some(format!("{text}::{}", self.type_name(cast)?))
             }
-            ExprKind::Array(values) if values.is_empty() => Some(format!("ARRAY[]::{}", type_name(cast)?)),
-            _ if self.is_pretty => Some(format!("{}::{}", self.operand(inner, cast)?, type_name(cast)?)),
-            _ => Some(format!("({})::{}", self.expr(inner)?, type_name(cast)?)),
+            ExprKind::Array(values) if values.is_empty() => Some(format!("ARRAY[]::{}", self.type_name(cast)?)),
+            _ if self.is_pretty => Some(format!("{}::{}", self.operand(inner, cast)?, self.type_name(cast)?)),
+            _ => Some(format!("({})::{}", self.expr(inner)?, self.type_name(cast)?)),
         }
     }
 
@@ -168,31 +168,36 @@ impl ExprDeparser<'_> {
         }
         let otherwise = match &case.otherwise {
             Some(otherwise) => self.expr(otherwise)?,
-            None => format!("NULL::{}", type_name(&case.branches.first()?.1)?),
+            None => format!("NULL::{}", self.type_name(&case.branches.first()?.1)?),
         };
         Some(format!("{text}\n    ELSE {otherwise}\nEND"))
     }
-}
 
-fn constant(scalar: &ScalarValue, value: &BoundExpr) -> Option<String> {
-    if scalar.is_null() {
-        return Some(format!("NULL::{}", type_name(value)?));
+    fn constant(&self, scalar: &ScalarValue, value: &BoundExpr) -> Option<String> {
+        if scalar.is_null() {
+            return Some(format!("NULL::{}", self.type_name(value)?));
+        }
+        let text = text_of(scalar, value)?;
+        let is_digits = text.bytes().all(|letter| letter.is_ascii_digit() || letter == b'.');
+        Some(match (&value.value_type, scalar) {
+            (ExprType::Bool, ScalarValue::Boolean(Some(flag))) => flag.to_string(),
+            (ExprType::Int4, _) if is_digits => text,
+            (ExprType::Numeric, _) if is_digits && text.contains('.') && value.typmod.is_none() => text,
+            _ => format!("{}::{}", quoted(&text), self.type_name(value)?),
+        })
     }
-    let text = text_of(scalar, value)?;
-    let is_digits = text.bytes().all(|letter| letter.is_ascii_digit() || letter == b'.');
-    Some(match (&value.value_type, scalar) {
-        (ExprType::Bool, ScalarValue::Boolean(Some(flag))) => flag.to_string(),
-        (ExprType::Int4, _) if is_digits => text,
-        (ExprType::Numeric, _) if is_digits && text.contains('.') && value.typmod.is_none() => text,
-        _ => format!("{}::{}", quoted(&text), type_name(value)?),
-    })
-}
 
-fn type_name(value: &BoundExpr) -> Option<String> {
-    match value.value_type.innermost() {
-        ExprType::Unknown | ExprType::Record(_) | ExprType::Foreign(_) => None,
-        ExprType::Char if value.typmod.is_none() => Some(value.value_type.to_string().replace("character", "bpchar")),
-        _ => Some(value.value_type.shown(value.typmod)),
+    fn type_name(&self, value: &BoundExpr) -> Option<String> {
+        match value.value_type.innermost() {
+            ExprType::Unknown | ExprType::Record(_) | ExprType::Foreign(_) => None,
+            ExprType::Char if value.typmod.is_none() => {
+                Some(value.value_type.to_string().replace("character", "bpchar"))
+            }
+            own if *own == CITEXT && (self.is_searched)(SCHEMA) => {
+                Some(value.value_type.shown(None).strip_prefix(SCHEMA)?.strip_prefix('.')?.to_owned())
+            }
+            _ => Some(value.value_type.shown(value.typmod)),
+        }
     }
 }
 

@@ -112,6 +112,20 @@ SELECT * FROM mails WHERE mail = 'ada@x' AND who = '(ADA,1)'::contact;
 --! CREATE TABLE contacts (who contact UNIQUE);
 --> error 0A000
 
+-- Only the schema of the extension has its operators and functions.
+SELECT 'a'::citext OPERATOR(public.=) 'A', 'a'::citext OPERATOR(pg_catalog.=) 'A', 'a'::citext OPERATOR(pg_catalog.=) ANY ('{A}'),
+  public.strpos('a'::citext, 'A'), pg_catalog.strpos('a'::citext, 'A');
+CREATE TABLE reserved (word citext CHECK (word NOT IN ('Root', 'Admin')));
+SELECT pg_get_constraintdef(oid) FROM pg_constraint WHERE conrelid = 'reserved'::regclass;
+DROP TABLE reserved;
+
+-- A parameter that is declared as a string is a text.
+PREPARE by_text (varchar) AS SELECT 'Ada'::citext = $1, 'Ada'::citext IN ($1, 'Bo'), 'Ada'::citext = $1::citext;
+EXECUTE by_text ('ADA');
+EXECUTE by_text ('Ada');
+EXECUTE by_text ('ada');
+DEALLOCATE by_text;
+
 -- The catalog.
 SELECT column_name, data_type, udt_schema, udt_name FROM information_schema.columns
 WHERE table_schema = 's' AND table_name = 'm' ORDER BY 1;
