@@ -79,7 +79,7 @@ fn bounds(column: &ArrayRef, row: usize) -> Result<Option<Bounds>> {
 
 /// Plans hold a numeric as a decimal where it fits one.
 pub(super) fn points(column: &ArrayRef) -> Result<Vec<Option<RangePoint>>> {
-    let column = if column.data_type().is_decimal() { &numerics::each(column, Ok)? } else { column };
+    let column = if column.data_type().is_decimal() { &numerics::each(column, Some, Ok)? } else { column };
     Ok(RangePoint::of_array(column)?)
 }
 
