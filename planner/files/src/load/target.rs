@@ -32,7 +32,7 @@ pub struct TargetColumn {
     /// Whether the type has a length, a scale or digits of the second.
     pub(super) has_modifier: bool,
     /// The last number of the modifier.
-    last_modifier: Option<i32>,
+    pub(super) last_modifier: Option<i32>,
 }
 
 impl TargetColumn {
