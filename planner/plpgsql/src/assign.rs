@@ -14,6 +14,7 @@ use meridian_proto::sqlstate::{DATATYPE_MISMATCH, ERROR_IN_ASSIGNMENT, NULL_VALU
 
 use crate::executor::RoutineInterpreter;
 use crate::frame::{CallFrame, FrameVariable, RecordValue, SUBSCRIPT_MAX, VariableReference, VariableValue};
+use crate::scalar::Scalar;
 
 impl RoutineInterpreter<'_> {
     pub(crate) fn type_in(&mut self, frame: &CallFrame, text: &str) -> Result<DeclarationType, SqlError> {
