@@ -113,13 +113,27 @@ async fn a_few_changed_rows_make_only_their_own_buckets_stale() {
         "DELETE FROM m WHERE time IN (30, 90)",
     ] {
         sql.run(change).await;
-        assert_eq!(rows_computed_by_refresh(&node, name).await, 2, "{change}");
+        assert_eq!(rows_computed_by_refresh(&node, name).await.iter().sum::<usize>(), 2, "{change}");
         refresh_and_compare(&sql, (name, query), 0, END).await;
     }
 }
 
-/// Refreshes an aggregate, and adds up the computed rows that its notices report.
-async fn rows_computed_by_refresh(node: &ServerNode, name: &str) -> usize {
+#[tokio::test]
+async fn scattered_late_rows_are_refreshed_by_one_query() {
+    let node = ServerNode::start();
+    let (sql, (name, query)) = (node.connect().await, AGGREGATES[0]);
+    sql.run(TABLES).await;
+    sql.run("INSERT INTO m SELECT t, 1, 1 FROM generate_series(0, 399, 5) t").await;
+    sql.run(&format!("CREATE MATERIALIZED VIEW {name} WITH (timescaledb.continuous) AS {query}")).await;
+
+    sql.run("INSERT INTO m SELECT t, 1, 7 FROM generate_series(1, 399, 30) t").await;
+    sql.run("DELETE FROM m WHERE time BETWEEN 100 AND 109").await;
+    assert_eq!(rows_computed_by_refresh(&node, name).await, [14]);
+    refresh_and_compare(&sql, (name, query), 0, END).await;
+}
+
+/// Refreshes an aggregate, and returns the computed rows that its notices report for each query.
+async fn rows_computed_by_refresh(node: &ServerNode, name: &str) -> Vec<usize> {
     let mut config = Config::new();
     config.host("127.0.0.1").port(node.sql_port()).user("meridian").dbname("meridian");
     let (client, mut connection) = config.connect(NoTls).await.unwrap();
@@ -128,10 +142,10 @@ async fn rows_computed_by_refresh(node: &ServerNode, name: &str) -> usize {
         client.batch_execute("SET client_min_messages = log").await.unwrap();
         client.batch_execute(&call).await.unwrap();
     });
-    let mut computed = 0;
+    let mut computed = Vec::new();
     while let Some(Ok(AsyncMessage::Notice(notice))) = poll_fn(|context| connection.poll_message(context)).await {
         let count = notice.message().strip_prefix("computed ").and_then(|rest| rest.split_once(','));
-        computed += count.map_or(0, |(count, _)| count.parse::<usize>().unwrap());
+        computed.extend(count.map(|(count, _)| count.parse::<usize>().unwrap()));
     }
     refresh.await.unwrap();
     computed

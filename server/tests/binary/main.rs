@@ -90,6 +90,7 @@ mod parquet;
 mod peers;
 mod placement;
 mod plan_cache;
+mod proportion;
 mod purges;
 mod pushed_changes;
 mod queries;

@@ -1,0 +1,63 @@
+//! A query reads in proportion to its answer, and not to its tables. The counters of EXPLAIN show what was read.
+
+use crate::common::{ServerNode, SqlClient};
+
+/// 40 chunks, each with 100 rows of each of 20 devices. `v` is unique.
+const TABLES: &str = "CREATE TABLE m (time int NOT NULL, device int, v int);
+    SELECT create_hypertable('m', 'time', chunk_time_interval => 100);
+    ALTER TABLE m SET (timescaledb.compress, timescaledb.compress_segmentby = 'device');
+    INSERT INTO m SELECT t, d, t * 20 + d FROM generate_series(0, 3999) t, generate_series(0, 19) d;
+    CREATE TABLE alarms AS SELECT 3990 + d / 2 AS time, d AS device FROM generate_series(0, 19) d";
+const CHUNK_COUNT: u64 = 40;
+const ROW_COUNT: u64 = 80_000;
+
+#[tokio::test]
+async fn queries_with_short_answers_read_little() {
+    let node = ServerNode::start_with(&["--set", "data.shards=1"]);
+    let sql = node.connect().await;
+    sql.run(TABLES).await;
+    sql.run("SELECT compress_chunk(c) FROM show_chunks('m') c").await;
+    sql.run("ANALYZE").await;
+
+    for query in [
+        "SELECT v FROM m WHERE device = 3 ORDER BY time DESC LIMIT 1",
+        "SELECT * FROM m ORDER BY time, device LIMIT 5",
+        "SELECT min(time), max(time) FROM m WHERE device = 3",
+    ] {
+        let plan = analyze(&sql, query).await;
+        let begun = add_up(&plan, "segments scanned") + add_up(&plan, "segments pruned");
+        assert!((1..CHUNK_COUNT / 2).contains(&begun), "{plan}");
+    }
+
+    for query in [
+        "SELECT r.v FROM alarms a, LATERAL \
+         (SELECT v FROM m WHERE device = a.device AND time <= a.time ORDER BY time DESC LIMIT 1) r",
+        "SELECT EXISTS (SELECT FROM m a JOIN m b ON a.v = b.v)",
+    ] {
+        let plan = analyze(&sql, query).await;
+        assert!((1..ROW_COUNT / 2).contains(&add_up(&plan, "rows scanned")), "{plan}");
+    }
+
+    // No early row decides here.
+    let late = "SELECT EXISTS (SELECT FROM m a JOIN m b ON a.v = b.v AND a.time + b.device = 4018)";
+    assert_eq!(sql.one(late).await, "t");
+    assert_eq!(sql.one(&late.replace("4018", "4019")).await, "f");
+
+    for (query, operator) in [
+        ("SELECT count(v) FROM generate_series(0, 999) s LEFT JOIN m ON m.time BETWEEN s AND s + 2", "Range "),
+        ("SELECT device, sum(v) FROM m GROUP BY ROLLUP (time_bucket(1000, time), device)", "Bucket Scan"),
+    ] {
+        let plan = analyze(&sql, query).await;
+        assert!(plan.contains(operator), "{plan}");
+    }
+}
+
+async fn analyze(sql: &SqlClient, query: &str) -> String {
+    sql.rows(&format!("EXPLAIN (ANALYZE, BUFFERS) {query}")).await.join("\n")
+}
+
+/// The sum of a counter, such as `rows scanned`, over the scans of a plan.
+fn add_up(plan: &str, counter: &str) -> u64 {
+    let counts = plan.split([',', '\n', ':']).filter_map(|part| part.strip_suffix(counter));
+    counts.map(|count| count.trim().parse::<u64>().unwrap()).sum()
+}
