@@ -2,7 +2,7 @@
 
 use meridian_hyperfunctions::quote_identifier;
 use meridian_planner_base::error::SqlError;
-use meridian_proto::sqlstate::{INVALID_NAME, SYNTAX_ERROR, UNDEFINED_TABLE};
+use meridian_proto::sqlstate::{INVALID_NAME, INVALID_TABLE_DEFINITION, SYNTAX_ERROR, UNDEFINED_TABLE};
 use sqlparser::ast;
 
 use crate::current_database::{check_database, within_database};
@@ -70,4 +70,15 @@ pub fn object_name(name: &ast::ObjectName) -> Result<QualifiedName, SqlError> {
 pub fn no_such_table(schema: Option<&str>, name: &str) -> SqlError {
     let full = schema.map_or_else(|| name.to_owned(), |schema| format!("{schema}.{name}"));
     SqlError::new(UNDEFINED_TABLE, format!("relation \"{full}\" does not exist"))
+}
+
+/// The name of a new relation. A temporary one lies in the schema `pg_temp`.
+pub(crate) fn placed(name: QualifiedName, is_temporary: bool) -> Result<QualifiedName, SqlError> {
+    match name.schema.as_deref() {
+        _ if !is_temporary => Ok(name),
+        None | Some(TEMPORARY) => Ok(QualifiedName { schema: Some(TEMPORARY.to_owned()), ..name }),
+        Some(_) => {
+            Err(SqlError::new(INVALID_TABLE_DEFINITION, "cannot create temporary relation in non-temporary schema"))
+        }
+    }
 }

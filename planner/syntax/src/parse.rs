@@ -17,7 +17,7 @@ use crate::extra_nodes::remove_only;
 use crate::grammar::is_legacy;
 use crate::ignored_clauses::{clear_ignored, has_ignored, ignore, note_ignored};
 use crate::leniency::SyntaxExtension;
-use crate::name::{QualifiedName, object_name};
+use crate::name::{QualifiedName, object_name, placed};
 use crate::parser::{Parser, TextOrigin, read, read_all};
 use crate::parts::objects::{DropObjects, SchemaObjectKind};
 use crate::parts::queries::{DeclareCursor, ExplainOptions, PreparedBody, QueryStatement};
@@ -296,7 +296,7 @@ fn query_statement(cursor: &mut TokenCursor) -> Result<Statement, SqlError> {
         };
         ignore(&[(*unlogged, "UNLOGGED")]);
 
-        let table = create_table::placed(object_name(&parts.into())?, *temporary)?;
+        let table = placed(object_name(&parts.into())?, *temporary)?;
         let mut query = *query;
         if let ast::SetExpr::Select(select) = query.body.as_mut() {
             select.into = None;
@@ -359,7 +359,8 @@ fn create(cursor: &mut TokenCursor) -> Result<Statement, SqlError> {
     if cursor.is_word_at(1, "domain") {
         return create_domain(cursor);
     }
-    if cursor.is_word_at(1, "sequence") {
+    let has_persistence = ["temp", "temporary", "unlogged"].iter().any(|word| cursor.is_word_at(1, word));
+    if cursor.is_word_at(1 + usize::from(has_persistence), "sequence") {
         return sequences::create_sequence(cursor);
     }
 
@@ -563,11 +564,13 @@ fn prepared_body(cursor: &TokenCursor, declared: Vec<ast::DataType>) -> Result<O
 fn declare(cursor: &mut TokenCursor) -> Result<Statement, SqlError> {
     cursor.skip(1);
     let name = cursor.identifier()?;
-    let mut scrolls = false;
+    let mut scrolls = None;
     loop {
-        if cursor.eat_words(&["no", "scroll"]) || cursor.eat_word("insensitive") || cursor.eat_word("asensitive") {
+        if cursor.eat_word("insensitive") || cursor.eat_word("asensitive") {
+        } else if cursor.eat_words(&["no", "scroll"]) {
+            scrolls = scrolls.or(Some(false));
         } else if cursor.eat_word("scroll") {
-            scrolls = true;
+            scrolls = Some(true);
         } else if cursor.is_word("binary") {
             return Err(SqlError::unsupported("DECLARE ... BINARY CURSOR is not supported")
                 .with_hint("Ask for binary values in the extended protocol."));
@@ -599,7 +602,7 @@ fn declare(cursor: &mut TokenCursor) -> Result<Statement, SqlError> {
             if let ast::Statement::Query(tree) = locking.tree()?
                 && !writes::has_write(tree) =>
         {
-            if (holds || scrolls) && !tree.locks.is_empty() {
+            if (holds || scrolls == Some(true)) && !tree.locks.is_empty() {
                 return Err(SqlError::unsupported("a cursor with FOR UPDATE cannot have SCROLL or WITH HOLD"));
             }
             let query = QueryStatement::of_tree(tree.clone().into());

@@ -82,6 +82,7 @@ pub(super) static INERT: &[SettingDefinition] = definitions! {
         "Processes for all parallel plans in PostgreSQL.";
     "max_parallel_workers_per_gather" = "2", integer(0, 1024, SettingUnit::None), false,
         "Processes for one parallel plan in PostgreSQL.";
+    "max_stack_depth" = "2048", integer(100, INTEGER_MAX, SettingUnit::KiB), false, "Stack of a process of PostgreSQL.";
     "min_parallel_index_scan_size" = "512", integer(0, INTEGER_MAX, SettingUnit::KiB), false,
         "Sets the size from which an index is scanned in parallel.";
     "min_parallel_table_scan_size" = "8192", integer(0, INTEGER_MAX, SettingUnit::KiB), false,

@@ -276,6 +276,9 @@ impl Binder<'_> {
         } else if given.is_spread
             && let Some((place, array)) = placed.pop()
         {
+            if let Some(call) = self.with_whole_array(&function, &placed, &array)? {
+                return Ok(call);
+            }
             placed.extend(elements_of(array)?.into_iter().map(|element| (place, element)));
         }
         if !matches!(function.implementation, FunctionImpl::Routine(_)) {
@@ -298,6 +301,30 @@ impl Binder<'_> {
             typmod,
             ..BoundExpr::new(ExprKind::Call(ResolvedCall { function, arguments, places, body }), instance.result)
         })
+    }
+
+    /// The expression that takes the array after VARIADIC as a whole, if its elements are not known while binding.
+    fn with_whole_array(
+        &mut self,
+        function: &FunctionOverload,
+        before: &[(usize, BoundExpr)],
+        array: &BoundExpr,
+    ) -> Result<Option<BoundExpr>> {
+        if matches!(array.node, ExprKind::Array(_) | ExprKind::Constant(_)) && !array.is_null() {
+            return Ok(None);
+        }
+
+        let array = array.clone();
+        let call = match (function.name.as_str(), before) {
+            ("concat", []) => self.built_in("array_to_string", vec![array, literal("")]),
+            ("concat_ws", [(_, separator)]) => self.built_in("array_to_string", vec![array, separator.clone()]),
+            ("json_extract_path" | "jsonb_extract_path", [(_, json)]) => self.operate("#>", json.clone(), array),
+            ("json_extract_path_text" | "jsonb_extract_path_text", [(_, json)]) => {
+                self.operate("#>>", json.clone(), array)
+            }
+            _ => return Ok(None),
+        };
+        call.map(Some)
     }
 
     fn has_no_client_parameters(&self) -> bool {

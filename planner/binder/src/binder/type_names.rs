@@ -4,7 +4,7 @@ use meridian_planner_base::catalog_types::CatalogType;
 use meridian_planner_base::error::SqlError;
 use meridian_planner_base::missing::missing_type;
 use meridian_planner_base::summary_types::SummaryType;
-use meridian_planner_syntax::name::object_name;
+use meridian_planner_syntax::name::{QualifiedName, object_name};
 use meridian_planner_syntax::types::{element_type, modifier, sql_type};
 use sqlparser::ast::DataType;
 
@@ -35,6 +35,10 @@ impl Binder<'_> {
         });
         let DataType::Custom(written, arguments) = name else { return built_in };
         let name = object_name(written)?;
+        if let Some(base) = standard_domain(&name) {
+            return Ok(BoundField::new("", base));
+        }
+
         let is_built_in = arguments.is_empty() && name.schema.as_deref().is_none_or(|schema| schema == "pg_catalog");
         match name.name.as_str() {
             "bpchar" if is_built_in => Ok(BoundField::new("", ExprType::Char)),
@@ -48,5 +52,19 @@ impl Binder<'_> {
                     .ok_or_else(|| missing_type(&written.to_string()).unwrap_or(error).at(place_of_name(written)))
             }),
         }
+    }
+}
+
+/// The base type of a domain of `information_schema`. Tools cast to these in their copies of its views.
+fn standard_domain(name: &QualifiedName) -> Option<ExprType> {
+    if name.schema.as_deref() != Some("information_schema") {
+        return None;
+    }
+    match name.name.as_str() {
+        "sql_identifier" => Some(ExprType::of_catalog(CatalogType::Name)),
+        "character_data" | "yes_or_no" => Some(ExprType::Varchar),
+        "cardinal_number" => Some(ExprType::Int4),
+        "time_stamp" => Some(ExprType::Timestamptz),
+        _ => None,
     }
 }

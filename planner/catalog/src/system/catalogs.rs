@@ -34,6 +34,7 @@ pub(super) fn constant_rows(relation: &str) -> Vec<NamedRow> {
     match relation {
         "pg_class" => built_in().iter().map(class).collect(),
         "pg_attribute" => built_in().iter().flat_map(|relation| attributes(relation, &[], &[])).collect(),
+        "pg_type" => row_types::built_in_rows(),
         "pg_collation" => collations::built_in_rows(),
         _ => Vec::new(),
     }

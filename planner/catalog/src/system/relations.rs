@@ -149,9 +149,9 @@ impl RelationRow {
         matches!(self.kind, RelationKind::Table | RelationKind::View)
     }
 
-    /// Whether `pg_type` lists the type of the relation's rows, which it does for those of users.
+    /// Whether `pg_type` lists the type of the relation's rows.
     pub(super) fn has_row_type(&self) -> bool {
-        (self.has_rows() || self.is_materialized()) && self.oid >= meridian_proto::FIRST_OID
+        self.has_rows() || self.is_materialized()
     }
 
     fn new(oid: u32, schema: (u32, &str), name: &str, kind: RelationKind, columns: Vec<ColumnRow>) -> Self {

@@ -4,13 +4,18 @@ use meridian_proto::modifier::ARRAY_OID_BIT;
 
 use super::cached;
 use super::enums::{ARRAY_FUNCTIONS, ARRAY_SUBSCRIPT_HANDLER, RECORD_FUNCTIONS, type_columns};
-use super::relations::RelationRow;
+use super::relations::{RelationRow, built_in};
 use super::values::NamedRow;
 use crate::statement_catalog::StatementCatalog;
 
 pub(super) fn rows(catalog: &StatementCatalog) -> Vec<NamedRow> {
     let relations = cached::relations(catalog);
     relations.iter().filter(|relation| relation.has_row_type()).flat_map(type_and_array).collect()
+}
+
+/// The row types of the system catalogs themselves.
+pub(super) fn built_in_rows() -> Vec<NamedRow> {
+    built_in().iter().flat_map(type_and_array).collect()
 }
 
 fn type_and_array(relation: &RelationRow) -> [NamedRow; 2] {

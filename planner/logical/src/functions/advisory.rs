@@ -73,9 +73,10 @@ struct AdvisoryFunction {
     signature: Signature,
 }
 
+/// Each call has its own instance. DataFusion would show one result for all calls that are equal.
 impl PartialEq for AdvisoryFunction {
     fn eq(&self, other: &Self) -> bool {
-        self.name == other.name && Arc::ptr_eq(&self.environment, &other.environment)
+        std::ptr::eq(self, other)
     }
 }
 

@@ -45,9 +45,13 @@ fn timestamptz_slow(input: &[u8], format: &FormatSettings) -> Result<i64, ValueE
     if let Some(special) = fields.special {
         return Ok(special_us(special));
     }
-    let local_us = local_us(&fields, input)?;
-    let east_s = fields.offset_s(local_us, &format.time_zone);
-    in_range(local_us.checked_sub(i64::from(east_s) * US_PER_SECOND), input)
+
+    // The local time may lie outside of the range where the time in UTC does not.
+    let utc_us = local_us(&fields).and_then(|local_us| {
+        let east_s = fields.offset_s(local_us, &format.time_zone);
+        local_us.checked_sub(i64::from(east_s) * US_PER_SECOND)
+    });
+    in_range(utc_us, input)
 }
 
 #[cold]
@@ -55,7 +59,7 @@ fn timestamp_slow(input: &[u8], format: &FormatSettings) -> Result<i64, ValueErr
     let fields = read(input, format).map_err(|fault| fault.into_error("timestamp", input))?;
     match fields.special {
         Some(special) => Ok(special_us(special)),
-        None => local_us(&fields, input),
+        None => in_range(local_us(&fields), input),
     }
 }
 
@@ -71,9 +75,8 @@ fn special_us(special: SpecialTime) -> i64 {
     }
 }
 
-fn local_us(fields: &DateTimeFields, input: &[u8]) -> Result<i64, ValueError> {
-    let us = fields.days().checked_mul(US_PER_DAY).and_then(|us| us.checked_add(fields.time_us()));
-    in_range(us, input)
+fn local_us(fields: &DateTimeFields) -> Option<i64> {
+    fields.days().checked_mul(US_PER_DAY)?.checked_add(fields.time_us())
 }
 
 fn in_range(us: Option<i64>, input: &[u8]) -> Result<i64, ValueError> {

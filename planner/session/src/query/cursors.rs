@@ -80,12 +80,15 @@ impl Session {
             }
             (columns, schema, rows, None)
         };
-        let mut rows = CursorRows::new(source, stop, *scrolls, &self.gateway.runtime.memory_pool);
+        let mut rows = CursorRows::new(source, stop, *scrolls == Some(true), &self.gateway.runtime.memory_pool);
+        if scrolls.is_none() && !locks_rows {
+            rows.scroll_while_small();
+        }
         let is_committed = self.transaction.is_none();
         if is_committed {
             cancellable(cancel, rows.hold()).await?;
         }
-        let kind = ListedStatementKind::Cursor { holds: *holds, scrolls: *scrolls };
+        let kind = ListedStatementKind::Cursor { holds: *holds, scrolls: *scrolls == Some(true) };
         let _listed = self.registration.as_ref().map(|present| present.list(name, kind));
         let cursor = SqlCursor {
             holds: *holds,

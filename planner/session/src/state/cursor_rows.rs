@@ -16,6 +16,8 @@ use tokio_util::sync::{CancellationToken, DropGuard};
 
 /// Memory of a column's array besides its values. It counts where a query gives one row at a time.
 const ARRAY_OVERHEAD_BYTES: usize = 200;
+/// Most bytes that a cursor keeps to go back although it has no SCROLL. Programs read whole tables through such cursors.
+const UNDECLARED_SCROLL_BYTES_MAX: usize = 1 << 20;
 
 pub(crate) struct CursorRows {
     /// Stream of the query's rows; `None` when all are read.
@@ -28,6 +30,8 @@ pub(crate) struct CursorRows {
     place: i64,
     /// Whether rows are kept after the cursor has passed them.
     scrolls: bool,
+    /// Whether the cursor stops to scroll when it has read [`UNDECLARED_SCROLL_BYTES_MAX`].
+    scrolls_while_small: bool,
     /// Whether the query has failed. Its remaining rows are unknown.
     has_failed: bool,
     /// Memory of all kept rows.
@@ -44,10 +48,18 @@ impl CursorRows {
             read: 0,
             place: 0,
             scrolls,
+            scrolls_while_small: false,
             has_failed: false,
             memory: MemoryConsumer::new("cursor").register(pool),
             _stop: stop.drop_guard(),
         }
+    }
+
+    /// Lets a new cursor go back for as long as its rows are few. PostgreSQL's cursors do so for most plans, unless
+    /// they are declared NO SCROLL.
+    pub(crate) fn scroll_while_small(&mut self) {
+        self.scrolls = true;
+        self.scrolls_while_small = true;
     }
 
     /// Reads all remaining rows, so that the query ends.
@@ -65,14 +77,28 @@ impl CursorRows {
         };
         let batch = batch.inspect_err(|_| self.has_failed = true)?;
         if batch.num_rows() > 0 {
-            if stays || self.scrolls {
-                self.memory.try_grow(kept_bytes(&batch))?;
-            }
+            self.reserve(kept_bytes(&batch), stays)?;
             let rows = batch.num_rows() as i64;
             self.kept.push_back((self.read + 1, batch));
             self.read += rows;
         }
         Ok(true)
+    }
+
+    /// Accounts for a new batch if the cursor will keep it.
+    fn reserve(&mut self, bytes: usize, stays: bool) -> Result<(), SqlError> {
+        if self.scrolls && self.scrolls_while_small {
+            let is_small = self.memory.size() + bytes <= UNDECLARED_SCROLL_BYTES_MAX;
+            if is_small && self.memory.try_grow(bytes).is_ok() {
+                return Ok(());
+            }
+            self.scrolls = false;
+        }
+
+        if stays || self.scrolls {
+            self.memory.try_grow(bytes)?;
+        }
+        Ok(())
     }
 
     /// Reads up to a row. Returns whether the row exists.
@@ -103,7 +129,7 @@ impl CursorRows {
             CursorDirection::Absolute(row) if row >= 0 => self.go_to(row).await,
             CursorDirection::Absolute(row) => {
                 self.check_scrolls()?;
-                while self.read_batch(false).await? {}
+                self.hold().await?;
                 self.go_to((self.read + 1 + row).max(0)).await
             }
         }
@@ -253,6 +279,21 @@ mod tests {
         check(CursorDirection::Forward(i64::MAX), &[10]).await;
         check(CursorDirection::Forward(-i64::MAX), &[10, 9, 8, 7, 6, 5, 4, 3, 2, 1]).await;
         check(CursorDirection::Forward(1), &[1]).await;
+    }
+
+    #[tokio::test]
+    async fn a_cursor_that_has_read_many_rows_needs_scroll_to_go_back() {
+        let mut cursor = cursor(false);
+        cursor.scroll_while_small();
+        assert_eq!(fetch(&mut cursor, CursorDirection::Forward(3)).await.unwrap(), [1, 2, 3]);
+        assert_eq!(fetch(&mut cursor, CursorDirection::Forward(-1)).await.unwrap(), [2]);
+
+        let column: ArrayRef = Arc::new(Int32Array::from(vec![0; UNDECLARED_SCROLL_BYTES_MAX / 4]));
+        let large = RecordBatch::try_from_iter([("n", column)]).unwrap();
+        cursor.source = Some(Box::pin(stream::iter([Ok(large)])));
+        assert_eq!(fetch(&mut cursor, CursorDirection::Forward(3)).await.unwrap(), [3, 4, 0]);
+        assert_eq!(fetch(&mut cursor, CursorDirection::Forward(-1)).await, Err("55000".to_owned()));
+        assert_eq!((cursor.kept.len(), cursor.memory.size()), (1, 0));
     }
 
     #[tokio::test]

@@ -51,8 +51,8 @@ impl QueryStatement {
 #[derive(Clone, Debug)]
 pub struct DeclareCursor {
     pub name: String,
-    /// Whether the cursor can move backwards.
-    pub scrolls: bool,
+    /// SCROLL or NO SCROLL; `None` if the statement says neither.
+    pub scrolls: Option<bool>,
     /// Whether the cursor outlives its transaction.
     pub holds: bool,
     pub query: QueryStatement,

@@ -12,7 +12,7 @@ use super::table_options;
 use super::written_constraints::{begins_constraint, constraint_name, table_constraint};
 use crate::ignored_clauses::{ignore, note_ignored};
 use crate::leniency::SyntaxExtension;
-use crate::name::{QualifiedName, TEMPORARY};
+use crate::name::{QualifiedName, TEMPORARY, placed};
 use crate::parser::{Parser, TextOrigin, read, read_all};
 use crate::parts::tables::{CreateTable, CreateTableAs, LikeClause, OnCommit};
 use crate::statement::Statement;
@@ -144,17 +144,6 @@ fn is_internal(name: &QualifiedName) -> bool {
 
 fn chunk_as_table() -> SqlError {
     SqlError::unsupported("chunks cannot be created as tables").with_hint(INSTEAD_OF_DUMP)
-}
-
-/// The name of a new relation. A temporary one lies in the schema `pg_temp`.
-pub(crate) fn placed(name: QualifiedName, is_temporary: bool) -> Result<QualifiedName, SqlError> {
-    match name.schema.as_deref() {
-        _ if !is_temporary => Ok(name),
-        None | Some(TEMPORARY) => Ok(QualifiedName { schema: Some(TEMPORARY.to_owned()), ..name }),
-        Some(_) => {
-            Err(SqlError::new(INVALID_TABLE_DEFINITION, "cannot create temporary relation in non-temporary schema"))
-        }
-    }
 }
 
 fn on_commit(cursor: &mut TokenCursor, table: &QualifiedName) -> Result<OnCommit, SqlError> {

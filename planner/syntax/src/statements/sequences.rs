@@ -10,7 +10,7 @@ use sqlparser::tokenizer::Token;
 use crate::current_database::check_database;
 use crate::ignored_clauses::ignore;
 use crate::leniency::SyntaxExtension;
-use crate::name::{QualifiedName, identifier};
+use crate::name::{QualifiedName, identifier, placed};
 use crate::parts::objects::{CreateObject, NewObject};
 pub use crate::parts::table_changes::SequenceChange;
 use crate::statement::Statement;
@@ -128,13 +128,18 @@ pub fn of_type(sql_type: &SqlType) -> Result<Sequence, SqlError> {
 
 /// `CREATE SEQUENCE [IF NOT EXISTS] name [AS type]`, followed by options in any order.
 pub(crate) fn create_sequence(cursor: &mut TokenCursor) -> Result<Statement, SqlError> {
-    cursor.skip(2);
+    cursor.skip(1);
+    let is_temporary = cursor.eat_word("temporary") || cursor.eat_word("temp");
+    ignore(&[(!is_temporary && cursor.eat_word("unlogged"), "UNLOGGED")]);
+    cursor.expect_word("sequence")?;
+
     let if_not_exists = cursor.eat_words(&["if", "not", "exists"]);
     let (schema, name) = cursor.qualified()?;
     let change = sequence_change(cursor)?;
     ignore(&[(change.restart.is_some(), "RESTART of a new sequence"), (change.name.is_some(), "SEQUENCE NAME")]);
     let kind = NewObject::Sequence { sequence: change.create(&SqlType::Int8)?, owner: change.owner.flatten() };
-    let create = CreateObject { name: QualifiedName { schema, name }, kind, replaces: false, if_not_exists };
+    let name = placed(QualifiedName { schema, name }, is_temporary)?;
+    let create = CreateObject { name, kind, replaces: false, if_not_exists };
     Ok(Statement::CreateObject(create.into()))
 }
 

@@ -6,11 +6,11 @@ use meridian_proto::sqlstate::SYNTAX_ERROR;
 use sqlparser::tokenizer::{Token, TokenWithSpan};
 
 use super::compression_settings::{StorageParameter, boolean, definitions, invalid};
-use super::create_table::{column_names, placed};
+use super::create_table::column_names;
 use crate::grammar::is_legacy;
 use crate::ignored_clauses::{ignore, note_ignored};
 use crate::leniency::SyntaxExtension;
-use crate::name::QualifiedName;
+use crate::name::{QualifiedName, placed};
 use crate::parts::objects::{CreateObject, NewObject};
 use crate::parts::table_changes::{OptionChange, TableAction, TableChange};
 use crate::statement::Statement;
