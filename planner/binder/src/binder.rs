@@ -42,6 +42,7 @@ mod select;
 mod set_operations;
 mod updatable_views;
 mod parts;
+mod search_cycle;
 mod ctes;
 mod locking;
 mod lock_terms;

@@ -15,6 +15,7 @@ pub mod name;
 pub mod extra_nodes;
 pub mod lock_strength;
 pub mod printing;
+pub mod recursion_clauses;
 pub mod unbuilt;
 pub mod fingerprint;
 pub mod types;

@@ -15,15 +15,19 @@ use crate::extra_nodes::{FrameExclusion, split_using};
 use crate::lock_strength::{prepare_printing, with_weaker_locks};
 use crate::walk::AstWalkMut;
 
-/// Stands before a parenthesis that `Display` prints too late. No SQL text has this character.
-const BEFORE_SURPLUS: char = '\0';
+/// Stands before a parenthesis that `Display` prints too late, or after the FROM that it puts before SEARCH and CYCLE.
+/// No SQL text has this character.
+const SURPLUS_MARKER: char = '\0';
 
 pub fn sql_text<T: Clone + Display + VisitMut>(tree: &T) -> String {
     let mut escaped = tree.clone();
     let _ = escaped.walk_mut(&mut EscapeVisitor);
 
     let text = with_weaker_locks(escaped.to_string());
-    if text.contains(BEFORE_SURPLUS) { text.replace(&format!("{BEFORE_SURPLUS})"), "") } else { text }
+    if !text.contains(SURPLUS_MARKER) {
+        return text;
+    }
+    text.replace(&format!("{SURPLUS_MARKER})"), "").replace(&format!(" FROM {SURPLUS_MARKER}"), "")
 }
 
 struct EscapeVisitor;
@@ -33,6 +37,9 @@ impl VisitorMut for EscapeVisitor {
 
     fn post_visit_query(&mut self, query: &mut Query) -> ControlFlow<()> {
         query.locks.iter_mut().for_each(prepare_printing);
+        for clauses in query.with.iter_mut().flat_map(|with| &mut with.cte_tables).filter_map(|cte| cte.from.as_mut()) {
+            clauses.value.insert(0, SURPLUS_MARKER);
+        }
         ControlFlow::Continue(())
     }
 
@@ -131,7 +138,7 @@ fn spell_out_using(joined: &mut TableWithJoins) {
         let (columns, Some(alias)) = split_using(names) else { continue };
 
         let list: Vec<String> = columns.iter().map(ToString::to_string).collect();
-        let text = format!("{}) AS {alias}{BEFORE_SURPLUS}", list.join(", "));
+        let text = format!("{}) AS {alias}{SURPLUS_MARKER}", list.join(", "));
         *names = vec![Ident::new(text).into()];
     }
 }

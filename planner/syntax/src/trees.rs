@@ -9,6 +9,7 @@ use sqlparser::tokenizer::TokenWithSpan;
 use crate::name::QualifiedName;
 pub use crate::parser::has_aggregate_clause;
 use crate::parser::{Parser, TextOrigin, read_all};
+use crate::recursion_clauses::RecursionClauses;
 use crate::tokens::{TokenCursor, tokenize};
 
 /// Parses the tokens of a single query.
@@ -40,6 +41,13 @@ pub(crate) fn parse_sql(text: &str, tokens: &[TokenWithSpan]) -> Result<ast::Sta
 /// Parses one expression, such as a column's DEFAULT.
 pub fn parse_expression(text: &str) -> Result<ast::Expr, SqlError> {
     expression_from(text, &tokenize(text)?)
+}
+
+/// The SEARCH and CYCLE clauses of a CTE.
+pub fn recursion_clauses(cte: &ast::Cte) -> Result<RecursionClauses, SqlError> {
+    let Some(clauses) = &cte.from else { return Ok(RecursionClauses::default()) };
+    let tokens = placeless_tokens(&clauses.value)?;
+    read_all(TextOrigin::Printed, &mut TokenCursor::new(&clauses.value, &tokens), Parser::recursion_clauses)
 }
 
 /// Parses a generated expression that joins a client's tree, where its places would point at other tokens.

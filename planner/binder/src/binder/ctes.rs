@@ -6,6 +6,7 @@ use std::sync::Arc;
 use meridian_planner_base::error::SqlError;
 use meridian_planner_syntax::name::identifier;
 use meridian_planner_syntax::statements::writes::write_of;
+use meridian_planner_syntax::trees::recursion_clauses;
 use meridian_proto::sqlstate::{DATATYPE_MISMATCH, DUPLICATE_ALIAS, INVALID_COLUMN_REFERENCE, INVALID_RECURSION};
 use sqlparser::ast::{self, CteAsMaterialized, SetExpr, SetOperator, SetQuantifier};
 
@@ -51,10 +52,10 @@ impl Binder<'_> {
     }
 
     fn cte(&mut self, written: &ast::Cte, is_shared: bool) -> Result<()> {
-        let ast::Cte { query, materialized, alias: _, from: _, closing_paren_token: _ } = written;
+        let ast::Cte { query, materialized, alias: _, from: clauses, closing_paren_token: _ } = written;
         let name = name_of(written);
         let whole = without_parentheses(query);
-        if let Some(write) = write_of(whole).filter(|_| is_shared && self.levels.len() == 1) {
+        if let Some(write) = write_of(whole).filter(|_| is_shared && self.levels.len() == 1 && clauses.is_none()) {
             let operation = self.write(write, whole.with.as_ref(), ColumnUse::Internal)?;
             let columns =
                 operation.result().map(|(rows, _)| columns_of(self, written, &rows.query, false)).transpose()?;
@@ -63,6 +64,10 @@ impl Binder<'_> {
             return Ok(());
         }
         let (query, step) = self.terms(written)?;
+        if clauses.is_some() && step.is_none() {
+            return Err(syntax("WITH query is not recursive").at(place_of(written.alias.name.span)));
+        }
+
         let columns = columns_of(self, written, &query, step.is_some())?;
         let is_materialized = materialized.map(|word| word == CteAsMaterialized::Materialized);
         let cte = BoundCte { name, columns, query: Arc::new(query), step, is_materialized, uses: 0 };
@@ -89,11 +94,21 @@ impl Binder<'_> {
         if !matches!(set_quantifier, SetQuantifier::None | SetQuantifier::All | SetQuantifier::Distinct) {
             return Err(SqlError::unsupported("BY NAME in a recursive query's UNION is not supported"));
         }
-        let mut first = self.open_body(left)?;
+
+        let clauses = recursion_clauses(written)?;
+        let mut first = if clauses.is_empty() {
+            self.open_body(left)?
+        } else {
+            self.traced_first_term(left, &clauses, |binder, term| columns_of(binder, written, term, true))?
+        };
         self.resolve_unknown_columns(&mut first, &|_| None)?;
         let columns = columns_of(self, written, &first, true)?;
-        self.level().recursion = Some(RecursiveCte { name: name.clone(), columns: Some(columns.clone()), uses: 0 });
-        let mut step = self.open_body(right)?;
+
+        // The recursive term does not see the columns that SEARCH and CYCLE add.
+        let own = columns[..columns.len() - clauses.added_names().len()].to_vec();
+        self.level().recursion = Some(RecursiveCte { name: name.clone(), columns: Some(own), uses: 0 });
+        let mut step =
+            if clauses.is_empty() { self.open_body(right)? } else { self.traced_step(right, &clauses, &columns)? };
         if step.names.len() != columns.len() {
             return Err(syntax("each UNION query must have the same number of columns"));
         }

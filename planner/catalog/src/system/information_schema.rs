@@ -14,6 +14,7 @@ use meridian_proto::object::SchemaObject;
 use meridian_proto::pending_ddl::pending_ddl_of;
 use meridian_proto::role::{ObjectClass, Privileges};
 
+use super::cached;
 use super::collations;
 use super::domains;
 use super::enums::user_type;
@@ -279,7 +280,12 @@ pub(super) fn described(catalog: &StatementCatalog, column: &ColumnRow, below: O
         return named("USER-DEFINED".to_owned(), &below.namespace, below.name.clone());
     }
     let oid = column.domain.filter(|oid| oid & ARRAY_OID_BIT != 0).unwrap_or(column.type_oid);
-    let (data_type, schema, name) = match user_type(catalog, oid) {
+    let user_type = user_type(catalog, oid);
+    let is_row_type = user_type.is_none() && type_row(oid).is_none() && !is_citext(oid);
+    let relations = is_row_type.then(|| cached::relations(catalog));
+    let of_row_type = relations.iter().flat_map(|all| all.iter()).find(|row| row.oid == oid & !ARRAY_OID_BIT);
+
+    let (data_type, schema, name) = match user_type {
         Some(object) if object.oid == oid => {
             ("USER-DEFINED".to_owned(), object.namespace.as_str(), object.name.clone())
         }
@@ -287,6 +293,13 @@ pub(super) fn described(catalog: &StatementCatalog, column: &ColumnRow, below: O
         None if is_citext(oid) => {
             let data_type = if is_array(oid) { "ARRAY" } else { "USER-DEFINED" };
             (data_type.to_owned(), PUBLIC, short_name(column).to_owned())
+        }
+        None if let Some(relation) = of_row_type => {
+            if relation.oid == oid {
+                ("USER-DEFINED".to_owned(), relation.schema.as_str(), relation.name.clone())
+            } else {
+                ("ARRAY".to_owned(), relation.schema.as_str(), format!("_{}", relation.name))
+            }
         }
         None => (data_type(column), "pg_catalog", short_name(column).to_owned()),
     };

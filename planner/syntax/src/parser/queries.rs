@@ -1,8 +1,8 @@
 //! Queries: WITH, set operations, VALUES and TABLE.
 
 use sqlparser::ast::{
-    Cte, CteAsMaterialized, Expr, Parens, Query, SelectItem, SetExpr, SetOperator, SetQuantifier, Statement,
-    TableAlias, TableWithJoins, Values, WildcardAdditionalOptions, With,
+    Cte, CteAsMaterialized, Expr, Ident, Parens, Query, SelectItem, SetExpr, SetOperator, SetQuantifier, Statement,
+    TableAlias, TableWithJoins, Value, Values, WildcardAdditionalOptions, With,
 };
 use sqlparser::keywords::Keyword as K;
 use sqlparser::tokenizer::Token;
@@ -10,7 +10,7 @@ use sqlparser::tokenizer::Token;
 use super::nodes::{NamedFactor, new_query, new_select};
 use super::{Parsed, Parser};
 use crate::leniency::SyntaxExtension;
-use crate::unbuilt::unbuilt;
+use crate::recursion_clauses::{CycleClause, RecursionClauses, SearchClause};
 
 impl Parser<'_> {
     /// A query, INSERT, UPDATE, DELETE or MERGE.
@@ -192,10 +192,44 @@ impl Parser<'_> {
         }
         let closing_paren_token = self.attach();
 
-        match self.keyword() {
-            K::SEARCH => Err(unbuilt("SEARCH in a recursive query")),
-            K::CYCLE => Err(unbuilt("CYCLE in a recursive query")),
-            _ => Ok(Cte { alias, query, from: None, materialized, closing_paren_token }),
+        let clauses = self.recursion_clauses()?;
+        let from = (!clauses.is_empty()).then(|| Ident::new(clauses.to_string()));
+        Ok(Cte { alias, query, from, materialized, closing_paren_token })
+    }
+
+    pub(crate) fn recursion_clauses(&mut self) -> Parsed<RecursionClauses> {
+        let search = if self.eat_word("search") { Some(self.search_clause()?) } else { None };
+        let cycle = if self.eat_word("cycle") { Some(self.cycle_clause()?) } else { None };
+        Ok(RecursionClauses { search, cycle })
+    }
+
+    fn search_clause(&mut self) -> Parsed<SearchClause> {
+        let is_depth_first = self.eat_word("depth");
+        if !is_depth_first {
+            self.expect_word("breadth")?;
         }
+        self.expect_word("first")?;
+        self.expect_word("by")?;
+
+        let keys = self.list(Self::folded_name)?;
+        self.expect_word("set")?;
+        Ok(SearchClause { is_depth_first, keys, sequence: self.folded_name()? })
+    }
+
+    fn cycle_clause(&mut self) -> Parsed<CycleClause> {
+        let keys = self.list(Self::folded_name)?;
+        self.expect_word("set")?;
+        let mark = self.folded_name()?;
+
+        let mut found = Expr::value(Value::Boolean(true));
+        let mut otherwise = Expr::value(Value::Boolean(false));
+        if self.eat_word("to") {
+            found = self.expression()?;
+            self.expect_word("default")?;
+            otherwise = self.expression()?;
+        }
+
+        self.expect_word("using")?;
+        Ok(CycleClause { keys, mark, found, otherwise, path: self.folded_name()? })
     }
 }
