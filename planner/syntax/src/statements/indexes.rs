@@ -64,16 +64,13 @@ fn index_definition(
 ) -> Parsed<(IndexShape<ast::Expr>, bool)> {
     let elements = parser.parenthesized_list(Parser::index_element)?;
     let included = included_columns(parser)?;
-    if is_unique {
-        note_idle_parts_of_key(parser, &elements, !included.is_empty(), method.is_some());
-    } else {
-        // The catalog shows the method and the classes, but all indexes have one structure.
-        if method.is_some() {
-            parser.ignore("the method of an index");
-        }
-        if elements.iter().any(|element| element.class.is_some()) {
-            parser.ignore("an operator class");
-        }
+
+    // The catalog shows the classes and a plain index's method, but all indexes have one structure.
+    if method.is_some() {
+        parser.ignore(if is_unique { INDEX_OPTION } else { "the method of an index" });
+    }
+    if elements.iter().any(|element| element.class.is_some()) {
+        parser.ignore("an operator class");
     }
 
     let nulls_equal = nulls_equal(parser)?;
@@ -137,12 +134,12 @@ pub(super) fn skip_foreign_options(parser: &mut Parser) -> Parsed<()> {
     Ok(())
 }
 
-/// The catalog keeps only the values of a key. Nothing else about its index changes a result.
-pub(super) fn note_idle_parts_of_key(parser: &Parser, elements: &[IndexElement], includes: bool, has_option: bool) {
+/// The catalog keeps only the columns of a PRIMARY KEY or UNIQUE constraint.
+/// Nothing else about its index changes a result.
+pub(super) fn note_idle_parts_of_key(parser: &Parser, elements: &[IndexElement], includes: bool) {
     let has_order = elements.iter().any(|element| element.is_descending || element.nulls_first == Some(true));
     let clauses = [
         (includes, "INCLUDE in a unique index"),
-        (has_option, INDEX_OPTION),
         (has_order, "the order of a unique index"),
         (elements.iter().any(|element| element.class.is_some()), "the operator class of a unique index"),
     ];

@@ -120,7 +120,7 @@ fn key_columns(parser: &mut Parser) -> Parsed<Vec<String>> {
 
     let elements = parser.parenthesized_list(key_element)?;
     let included = included_columns(parser)?;
-    note_idle_parts_of_key(parser, &elements, !included.is_empty(), false);
+    note_idle_parts_of_key(parser, &elements, !included.is_empty());
     skip_storage(parser, &INDEX_TABLESPACE)?;
     skip_foreign_options(parser)?;
     key_timing(parser, true)?;
