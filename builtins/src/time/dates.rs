@@ -1,5 +1,5 @@
-//! Sums of dates and days, sums of intervals, and `date_bin`. Results outside the range of PostgreSQL's types are
-//! rejected. Infinite dates stay infinite.
+//! Sums of dates and days, of times of day and intervals, and of intervals, and `date_bin`. Results outside the range
+//! of PostgreSQL's types are rejected. Infinite dates stay infinite.
 
 use std::sync::Arc;
 
@@ -8,7 +8,8 @@ use arrow::array::{
     TimestampMicrosecondArray,
 };
 use arrow::datatypes::{
-    DataType, Date32Type, Int32Type, IntervalMonthDayNano, IntervalMonthDayNanoType, TimestampMicrosecondType,
+    DataType, Date32Type, Int32Type, IntervalMonthDayNano, IntervalMonthDayNanoType, Time64MicrosecondType,
+    TimestampMicrosecondType,
 };
 use datafusion::common::{Result, internal_err};
 use datafusion::logical_expr::ScalarUDF;
@@ -23,13 +24,16 @@ use crate::time::intervals::{negate, out_of_range};
 const DAYS: std::ops::RangeInclusive<i64> = -2_440_588..=2_145_042_905;
 
 pub fn functions() -> Vec<Arc<ScalarUDF>> {
-    use FormType::{Date, Integer, Interval, Timestamp, Timestamptz};
+    use FormType::{Date, Integer, Interval, Time, Timestamp, Timestamptz};
     static ADD: &[FunctionForm] = &[FunctionForm::new(&[Date, Integer], Date, |columns| moved(columns, 1))];
     static SUBTRACT: &[FunctionForm] = &[FunctionForm::new(&[Date, Integer], Date, |columns| moved(columns, -1))];
     static DIFFERENCE: &[FunctionForm] = &[FunctionForm::new(&[Date, Date], Integer, differences)];
     static SUM: &[FunctionForm] = &[FunctionForm::new(&[Interval, Interval], Interval, |columns| sums(columns, Some))];
     static REST: &[FunctionForm] =
         &[FunctionForm::new(&[Interval, Interval], Interval, |columns| sums(columns, negate))];
+    static LATER: &[FunctionForm] = &[FunctionForm::new(&[Time, Interval], Time, |columns| turned(columns, 1)).total()];
+    static EARLIER: &[FunctionForm] =
+        &[FunctionForm::new(&[Time, Interval], Time, |columns| turned(columns, -1)).total()];
     static BIN: &[FunctionForm] = &[
         FunctionForm::new(&[Interval, Timestamp, Timestamp], Timestamp, bins),
         FunctionForm::new(&[Interval, Timestamptz, Timestamptz], Timestamptz, bins),
@@ -40,6 +44,8 @@ pub fn functions() -> Vec<Arc<ScalarUDF>> {
         ("date_difference", DIFFERENCE),
         ("interval_add", SUM),
         ("interval_subtract", REST),
+        ("time_of_day_add", LATER),
+        ("time_of_day_subtract", EARLIER),
         ("date_bin", BIN),
     ])
 }
@@ -56,6 +62,14 @@ fn pairs<A: ArrowPrimitiveType, B: ArrowPrimitiveType, C: ArrowPrimitiveType>(
 
 fn is_infinite(days: i32) -> bool {
     days == i32::MIN || days == i32::MAX
+}
+
+/// A time of day wraps around at midnight. DataFusion takes its own operator for monotonic, and panics on its bounds.
+fn turned(columns: &[ArrayRef], sign: i64) -> Result<ArrayRef> {
+    let turn = |time_us: i64, step: IntervalMonthDayNano| -> Result<i64> {
+        Ok((time_us + sign * (step.nanoseconds / 1000)).rem_euclid(US_PER_DAY))
+    };
+    Ok(Arc::new(pairs::<Time64MicrosecondType, IntervalMonthDayNanoType, Time64MicrosecondType>(columns, turn)?))
 }
 
 fn moved(columns: &[ArrayRef], sign: i64) -> Result<ArrayRef> {

@@ -112,7 +112,8 @@ impl QueryLowering<'_> {
                 length.arrow_cast(&to.arrow())
             }
             (Interval, Time) => {
-                LoweredExpr::constant(ScalarValue::Time64Microsecond(Some(0))).with(Operator::Plus, value)
+                let midnight = LoweredExpr::constant(ScalarValue::Time64Microsecond(Some(0)));
+                self.kernel("time_of_day_add", vec![midnight, value])?
             }
             // An integer and an OID have the same 32 bits.
             (ExprType::Int2 | ExprType::Int4, oid) if oid.is_oid() => {

@@ -113,3 +113,4 @@ SELECT var_pop((9e37 + i)::numeric(38, 0)), stddev_pop((9e27 - i)::numeric(28, 0
 SELECT DISTINCT variance((9e17 + i)::numeric(18, 0)) OVER () FROM generate_series(1, 1000) i;
 WITH w AS MATERIALIZED (SELECT k FROM m WHERE NOT (k = ANY ('{1,2,NULL}')) ORDER BY 1 LIMIT 1) SELECT 1 FROM w WHERE NOT EXISTS (SELECT k FROM w GROUP BY k);
 SELECT k FROM m WHERE k IN (SELECT r.v FROM x r JOIN LATERAL (SELECT max(v) AS k, r.v FROM e) l ON r.k = l.k);
+WITH w AS (SELECT c.w AS k, '1 day'::interval AS v FROM c FULL JOIN m ON c.k = m.f WHERE c.w = c.w) SELECT '' AS k, '12:00'::time + w.v, '00:00'::time - w.v, w.v::time FROM w;
