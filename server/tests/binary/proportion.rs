@@ -13,7 +13,7 @@ const ROW_COUNT: u64 = 80_000;
 
 #[tokio::test]
 async fn queries_with_short_answers_read_little() {
-    let node = ServerNode::start_with(&["--set", "data.shards=1"]);
+    let node = ServerNode::start_with(&["--shards=1"]);
     let sql = node.connect().await;
     sql.run(TABLES).await;
     sql.run("SELECT compress_chunk(c) FROM show_chunks('m') c").await;
