@@ -122,8 +122,38 @@ impl Binder<'_> {
         if let ast::Expr::Subquery(query) = bare {
             return self.quantified_query(symbol, value, query, is_all);
         }
+
         let array = self.expr(right)?;
+        if let Some(search) = self.search_in_rows(symbol, &value, &array, is_all)? {
+            return Ok(search);
+        }
         self.quantified(symbol, value, array, is_all)
+    }
+
+    /// Binds `value = ANY (ARRAY(query))` as `value IN (query)`, and `<> ALL` as NOT IN. These become hash joins, while
+    /// the array would be copied to each row and searched there.
+    fn search_in_rows(
+        &mut self,
+        symbol: &str,
+        value: &BoundExpr,
+        array: &BoundExpr,
+        is_all: bool,
+    ) -> Result<Option<BoundExpr>> {
+        let ExprKind::Subquery(SublinkKind::Array, query) = &array.node else { return Ok(None) };
+        let comparison = if is_all { ComparisonOp::NotEq } else { ComparisonOp::Eq };
+        let column = &query.targets[0];
+
+        // The rows of arrays would become further dimensions, and a literal takes its type from the whole array.
+        let is_scalar =
+            |expr: &BoundExpr| !matches!(expr.value_type, ExprType::Array(_) | ExprType::Record(_) | ExprType::Unknown);
+        if ComparisonOp::parse(symbol) != Some(comparison) || !is_scalar(value) || !is_scalar(column) {
+            return Ok(None);
+        }
+        let Ok(common) = compared_as(symbol, value, column) else { return Ok(None) };
+
+        let values = vec![self.implicit(value.clone(), &common)?];
+        let sublink = SublinkKind::Quantified { values, comparison, is_all };
+        Ok(Some(BoundExpr { place: value.place, ..linked(sublink, BoundQuery::clone(query)) }))
     }
 
     pub(super) fn quantified_query(
