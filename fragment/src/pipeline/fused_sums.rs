@@ -218,3 +218,62 @@ fn sum_fits(values: &[i64]) -> bool {
 fn total(values: &[i64]) -> i128 {
     if sum_fits(values) { values.iter().sum::<i64>().into() } else { values.iter().copied().map(i128::from).sum() }
 }
+
+#[cfg(test)]
+mod tests {
+    use arrow::array::{AsArray, Int32Array, RecordBatch};
+    use arrow::datatypes::Int64Type;
+    use datafusion::functions_aggregate::sum::sum_udaf;
+    use datafusion::physical_expr::ScalarFunctionExpr;
+    use datafusion::physical_expr::aggregate::AggregateExprBuilder;
+    use datafusion::physical_expr::expressions::{cast, col, lit};
+    use meridian_hyperfunctions::arithmetic::{int_add, int_multiply, int_subtract};
+    use rand_chacha::ChaCha8Rng;
+    use rand_chacha::rand_core::{RngCore, SeedableRng};
+
+    use super::*;
+    use crate::join::JoinExprRef;
+    use crate::vector::RowVector;
+
+    fn draw(random: &mut ChaCha8Rng) -> i32 {
+        (random.next_u32() as i32) >> (random.next_u32() % 32)
+    }
+
+    #[test]
+    fn sums_of_expressions_are_those_of_their_rows() -> Result<()> {
+        let mut random = ChaCha8Rng::seed_from_u64(1);
+        let mut fused_count = 0;
+        for case in 0..1000 {
+            let shift = random.next_u32() % 32;
+            let values: Int32Array = (0..20).map(|row| (row != case % 40).then(|| draw(&mut random) >> shift)).collect();
+            let batch = RecordBatch::try_from_iter([("v", Arc::new(values) as ArrayRef)])?;
+            let schema = batch.schema();
+
+            let mut expr = col("v", &schema)?;
+            for _ in 0..1 + case % 3 {
+                let operator = [int_add, int_subtract, int_multiply][random.next_u32() as usize % 3]();
+                let other = if random.next_u32().is_multiple_of(4) { col("v", &schema)? } else { lit(draw(&mut random)) };
+                let operands = if random.next_u32().is_multiple_of(2) { vec![expr, other] } else { vec![other, expr] };
+                expr = Arc::new(ScalarFunctionExpr::try_new(operator, operands, &schema, Arc::default())?) as JoinExprRef;
+            }
+            let expr = cast(expr, &schema, DataType::Int64)?;
+            let call = AggregateExprBuilder::new(sum_udaf(), vec![Arc::clone(&expr)]);
+            let call = call.schema(Arc::clone(&schema)).alias("sum").build()?;
+
+            let mut sums = FusedSums::default();
+            let Some(state) = sums.register(&call, &[VectorExpr::try_new(&expr, &schema)?]) else { continue };
+            sums.add(&mut VectorFrame::new(RowVector::Decoded(batch.clone()), schema), None, 1)?;
+            if !sums.has_last_vector(state) {
+                continue;
+            }
+
+            // No row may fail where the sum was fused.
+            let rows = expr.evaluate(&batch)?.into_array(batch.num_rows())?;
+            let expected: i64 = rows.as_primitive::<Int64Type>().iter().flatten().sum();
+            assert_eq!(sums.states(state, &call)?[0].as_primitive::<Int64Type>().value(0), expected, "{expr}");
+            fused_count += 1;
+        }
+        assert!((500..1000).contains(&fused_count), "{fused_count} sums were fused");
+        Ok(())
+    }
+}
