@@ -15,6 +15,7 @@ use crate::key_filter::MAY_BE_KEY;
 use crate::only_one::ONLY_ONE;
 use crate::packed_rows::PACK_ROW;
 use crate::range_key::SECTION_OF;
+use crate::text_input::TEXT_INPUTS;
 
 struct Functions {
     scalar: HashMap<String, Arc<ScalarUDF>>,
@@ -28,13 +29,15 @@ static FUNCTIONS: LazyLock<Functions> = LazyLock::new(|| {
     let window = window.map(|function| (function.name().to_owned(), function)).collect();
     let mut functions = Functions { scalar: HashMap::new(), aggregate: HashMap::new(), window };
     let scalar = SessionStateDefaults::default_scalar_functions().into_iter();
-    for function in scalar.chain(meridian_hyperfunctions::scalar_functions()).chain([
-        Arc::clone(&ONLY_ONE),
-        Arc::clone(&FIT_NUMERIC),
-        Arc::clone(&MAY_BE_KEY),
-        Arc::clone(&SECTION_OF),
-        Arc::clone(&PACK_ROW),
-    ]) {
+    for function in
+        scalar.chain(meridian_hyperfunctions::scalar_functions()).chain(TEXT_INPUTS.iter().cloned()).chain([
+            Arc::clone(&ONLY_ONE),
+            Arc::clone(&FIT_NUMERIC),
+            Arc::clone(&MAY_BE_KEY),
+            Arc::clone(&SECTION_OF),
+            Arc::clone(&PACK_ROW),
+        ])
+    {
         for alias in function.aliases() {
             functions.scalar.insert(alias.clone(), Arc::clone(&function));
         }

@@ -11,7 +11,7 @@ const ARROWS: &[(&str, &[&str])] = &[
     ("builtins", &["types"]),
     ("hyperfunctions", &["proto", "builtins"]),
     ("fragment/account", &[]),
-    ("fragment", &["proto", "hyperfunctions", "account"]),
+    ("fragment", &["proto", "hyperfunctions", "pgtypes", "account"]),
     ("client/derive", &[]),
     ("cluster", &["proto"]),
     ("client", &["types", "cluster", "derive"]),

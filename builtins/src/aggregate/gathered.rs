@@ -80,8 +80,9 @@ impl AggregateUDFImpl for ArrayAgg {
         Ok(inner.map(|inner| Arc::new(Self { inner }) as Arc<dyn AggregateUDFImpl>))
     }
 
+    /// Sorting each group is cheaper than sorting the input, and lets the shards gather their own rows.
     fn order_sensitivity(&self) -> AggregateOrderSensitivity {
-        self.inner.order_sensitivity()
+        AggregateOrderSensitivity::Beneficial
     }
 
     fn reverse_expr(&self) -> ReversedUDAF {

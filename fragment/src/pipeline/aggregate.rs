@@ -61,7 +61,9 @@ impl VectorAggregate {
             && node.limit_options().is_none()
             && *node.group_clustering_mode() == GroupClusteringMode::None
             && node.aggr_expr().iter().all(|function| {
-                function.order_bys().is_empty() && (!has_keys || function.groups_accumulator_supported())
+                let sorts_itself = has_keys && function.fun().name() == "array_agg";
+                (function.order_bys().is_empty() || sorts_itself)
+                    && (!has_keys || function.groups_accumulator_supported())
             })
     }
 

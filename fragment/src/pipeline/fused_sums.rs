@@ -245,16 +245,19 @@ mod tests {
         let mut fused_count = 0;
         for case in 0..1000 {
             let shift = random.next_u32() % 32;
-            let values: Int32Array = (0..20).map(|row| (row != case % 40).then(|| draw(&mut random) >> shift)).collect();
+            let values: Int32Array =
+                (0..20).map(|row| (row != case % 40).then(|| draw(&mut random) >> shift)).collect();
             let batch = RecordBatch::try_from_iter([("v", Arc::new(values) as ArrayRef)])?;
             let schema = batch.schema();
 
             let mut expr = col("v", &schema)?;
             for _ in 0..1 + case % 3 {
                 let operator = [int_add, int_subtract, int_multiply][random.next_u32() as usize % 3]();
-                let other = if random.next_u32().is_multiple_of(4) { col("v", &schema)? } else { lit(draw(&mut random)) };
+                let other =
+                    if random.next_u32().is_multiple_of(4) { col("v", &schema)? } else { lit(draw(&mut random)) };
                 let operands = if random.next_u32().is_multiple_of(2) { vec![expr, other] } else { vec![other, expr] };
-                expr = Arc::new(ScalarFunctionExpr::try_new(operator, operands, &schema, Arc::default())?) as JoinExprRef;
+                expr =
+                    Arc::new(ScalarFunctionExpr::try_new(operator, operands, &schema, Arc::default())?) as JoinExprRef;
             }
             let expr = cast(expr, &schema, DataType::Int64)?;
             let call = AggregateExprBuilder::new(sum_udaf(), vec![Arc::clone(&expr)]);

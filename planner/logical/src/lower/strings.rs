@@ -3,6 +3,7 @@
 use std::sync::Arc;
 
 use arrow::datatypes::DataType;
+use meridian_fragment::TextInput;
 use meridian_hyperfunctions::modifiers::round_time;
 use meridian_hyperfunctions::texts::{cast_text, pad_char};
 use meridian_planner_base::catalog_types::CatalogType;
@@ -65,7 +66,10 @@ impl QueryLowering<'_> {
         let format = &self.statement.environment.format;
         let read = |text: LoweredExpr, sql_type: SqlType| LoweredExpr {
             data_type: sql_type.arrow(),
-            expr: from_text(text.expr, sql_type, format),
+            expr: match TextInput::find(&sql_type) {
+                Some(input) => input.call(vec![text.expr]),
+                None => from_text(text.expr, sql_type, format),
+            },
         };
         let value = match (to.value_type, to.element()) {
             (ExprType::Text | ExprType::Varchar | ExprType::Unknown, _) => text,

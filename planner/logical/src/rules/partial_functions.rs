@@ -6,7 +6,7 @@ use arrow::datatypes::DataType;
 use datafusion::common::DFSchema;
 use datafusion::logical_expr::expr::ScalarFunction;
 use datafusion::logical_expr::{Distinct, Expr, LogicalPlan, Operator};
-use meridian_fragment::TreeWalk;
+use meridian_fragment::{TextInput, TreeWalk};
 
 use super::effects::is_volatile;
 use super::guards::fails_itself;
@@ -18,7 +18,7 @@ use crate::functions::is_total;
 const DIVISIONS: &str = "div float_divide float_modulo interval_divide mod numeric_divide numeric_modulo";
 /// Kernels that fail only at the limits of floats, numerics, times or memory, which no query guards against.
 const NEARLY_TOTAL: &str = "abs array_subscript array_to_string ceil concat concat_ws date_add date_difference date_subtract floor \
-                            float_add float_multiply float_subtract interval_add interval_multiply interval_subtract \
+                            fit_numeric float_add float_multiply float_subtract interval_add interval_multiply interval_subtract \
                             isfinite json_get json_get_text jsonb_order make_array numeric_absolute numeric_add \
                             numeric_key numeric_keys numeric_multiply numeric_negate numeric_subtract numeric_to_double \
                             numeric_value one_nan round struct text_concat time_add time_difference time_subtract trunc";
@@ -92,7 +92,8 @@ fn checked_arguments(call: &ScalarFunction) -> &[Expr] {
     let is_among = |kernels: &str| kernels.split(' ').any(|kernel| kernel == call.name());
     let kernel = call.func.inner();
     // A cast between numbers through their digits reads no user's text.
-    let is_renumbering = kernel.is::<TextConversion>() && call.args.iter().any(is_conversion);
+    let is_renumbering =
+        (kernel.is::<TextConversion>() || kernel.is::<TextInput>()) && call.args.iter().any(is_conversion);
     match call.args.as_slice() {
         _ if kernel.downcast_ref::<ClosureFunction>().is_some_and(|closure| !closure.is_partial) => &[],
         _ if is_renumbering || is_total(&call.func) || is_among(NEARLY_TOTAL) => &[],

@@ -235,6 +235,10 @@ impl<'a> ExprPrinter<'a> {
                 let field = call.return_field(&Schema::empty());
                 format!("{value}::{}", field.map_or_else(|_| type_name(call.return_type()), |field| type_of(&field)))
             }
+            (_, [value]) if call.fun().inner().is::<meridian_fragment::TextInput>() => {
+                format!("{value}::{}", type_name(call.return_type()))
+            }
+            ("fit_numeric", [value, _]) => format!("{value}::{}", type_name(call.return_type())),
             ("numeric_absolute", [value]) => format!("abs({value})"),
             ("row_of" | "row_key", [_, fields @ ..]) => format!("ROW({})", fields.join(", ")),
             ("record_out", [_, fields @ ..]) => format!("ROW({})::text", fields.join(", ")),
