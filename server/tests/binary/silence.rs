@@ -60,8 +60,11 @@ async fn leader_without_inbound_traffic_is_replaced() {
 async fn a_leader_whose_quorum_answers_too_late_for_timestamps_is_replaced() {
     let (mut cluster, proxies) = behind_proxies();
     cluster.connect().await.run("CREATE TABLE t (v int)").await;
-    let clients: Vec<_> =
-        cluster.access.iter().map(|node| tokio::spawn(write_until_stopped(node.sql_port()))).collect();
+    // The answers to entries keep the leader's quorum, however late they come.
+    let mut clients = vec![tokio::spawn(write_until_stopped(cluster.access[0].sql_port()))];
+    for number in 0..4 {
+        clients.push(tokio::spawn(define_until_stopped(cluster.access[1].sql_port(), number)));
+    }
 
     // A round trip takes longer than a heartbeat interval, and less than an election's timeout.
     let slow = cluster.access[0].process_id();
@@ -124,6 +127,16 @@ async fn write_until_stopped(port: u16) {
         // During the election statements may fail.
         let _ = sql.client.batch_execute("SET statement_timeout = '1s'; INSERT INTO t VALUES (1)").await;
         tokio::time::sleep(Duration::from_millis(100)).await;
+    }
+}
+
+/// A client that ignores errors and keeps adding entries to the Raft log.
+async fn define_until_stopped(port: u16, client: usize) {
+    let sql = SqlClient::connect(port).await;
+    for number in 0_u64.. {
+        // During the election statements may fail.
+        let _ = sql.client.batch_execute(&format!("CREATE SCHEMA s{client}_{number}")).await;
+        tokio::time::sleep(Duration::from_millis(50)).await;
     }
 }
 
