@@ -15,7 +15,7 @@ use rand_chacha::rand_core::{RngCore, SeedableRng};
 
 use crate::common::{PostgresServer, SqlClient, read_document, repository, sqlstate_of, statements_of};
 
-/// One mutant in so many is tried. That is about 30,000 of 700,000.
+/// One mutant in so many is tried. That is about 16,000 of 380,000.
 const USUAL_STRIDE: u64 = 24;
 /// Mutants that are sent before the first answer is read.
 const BATCH_SIZE: usize = 500;
@@ -105,6 +105,8 @@ fn difference(sql: &str, their_sqlstate: &str) -> Option<String> {
         }
         // Our parsers of other statements also judge options and bodies, which PostgreSQL does later.
         (DIVISION_BY_ZERO, _) if !is_query_or_write(sql) => None,
+        // PostgreSQL's parser takes a call before a string for a type, which its binder then rejects.
+        (DIVISION_BY_ZERO, _) if [") '", ") E'", ") U&'", ") $"].iter().any(|start| sql.contains(start)) => None,
         (DIVISION_BY_ZERO, Err(error)) if error.position.is_some() => Some(error.message),
         (DIVISION_BY_ZERO, Ok(_)) if !extensions.is_empty() && !has_join_word(sql) => {
             Some(format!("read with {extensions:?}"))

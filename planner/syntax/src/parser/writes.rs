@@ -232,7 +232,8 @@ impl Parser<'_> {
 
         let explicit = self.eat_keyword(K::AS);
         let mut alias = None;
-        if explicit || (self.begins_alias() && !(self.is_strict && self.keyword() == K::SET)) {
+        let is_set = self.keyword() == K::SET;
+        if explicit || (self.begins_alias() && (!is_set || self.accepts(SyntaxExtension::ReservedName))) {
             alias = Some(TableAlias { explicit, name: self.alias_name()?, columns: Vec::new(), at: None });
         }
         if alias.is_some() && self.opens_at(0) && !self.is_strict {

@@ -11,6 +11,7 @@ use super::reading::{ahead, enclosed, list, literal, name, qualified, string, te
 use super::written_parts::{check_expression, check_type};
 use crate::grammar::SqlGrammar;
 use crate::ignored_clauses::{ignore, note_ignored};
+use crate::keywords::WordClass;
 use crate::leniency::SyntaxExtension;
 use crate::parts::routines::AggregateOptions;
 pub use crate::parts::routines::{ParameterMode, RoutineDefinition, RoutineName, RoutineParameter};
@@ -59,10 +60,7 @@ impl RoutineParameter {
 
     fn read(cursor: &mut TokenCursor) -> Result<Self, SqlError> {
         let before = mode(cursor);
-        // A second word is the type, unless it continues a type's name or ends the parameter.
-        let has_name = matches!(cursor.rest().get(1).map(|token| &token.token), Some(Token::Word(_)))
-            && !["precision", "varying", "with", "without", "default", "array"].contains(&ahead(cursor, 1).as_str());
-        let name = has_name.then(|| cursor.identifier()).transpose()?;
+        let name = parameter_name(cursor)?;
         let mode = before.or(mode(cursor)).unwrap_or(ParameterMode::In);
         let type_name = text_until(cursor, &[",", ")", "default", "="])?.to_owned();
         let has_default = cursor.eat_word("default") || cursor.eat(&Token::Eq);
@@ -83,6 +81,29 @@ impl RoutineParameter {
         let default = self.default.as_ref().filter(|_| with_default).map(|text| format!(" DEFAULT {text}"));
         format!("{mode}{name}{}{}", self.type_name, default.unwrap_or_default())
     }
+}
+
+/// A second word is the type, unless it continues a type's name or ends the parameter.
+fn parameter_name(cursor: &mut TokenCursor) -> Result<Option<String>, SqlError> {
+    let [first, second, ..] = cursor.rest() else { return Ok(None) };
+    if !matches!(second.token, Token::Word(_)) {
+        return Ok(None);
+    }
+
+    let continues_type = match ahead(cursor, 1).as_str() {
+        "precision" | "varying" | "with" | "without" | "default" | "array" => true,
+        "year" | "month" | "day" | "hour" | "minute" | "second" => cursor.is_word("interval"),
+        "char" | "character" => cursor.is_word("national"),
+        _ => false,
+    };
+    if continues_type {
+        return Ok(None);
+    }
+
+    if matches!(&first.token, Token::Word(word) if !WordClass::of(word).names_function()) {
+        SyntaxExtension::ReservedName.note();
+    }
+    cursor.any_word().map(Some)
 }
 
 fn mode(cursor: &mut TokenCursor) -> Option<ParameterMode> {
@@ -133,6 +154,9 @@ impl RoutineDefinition {
         let mut routine = Self { name, is_procedure, parameters, ..Self::default() };
         if !is_procedure && cursor.eat_words(&["returns", "table"]) {
             let columns = enclosed(cursor, RoutineParameter::read)?;
+            if columns.is_empty() || columns.iter().any(|column| column.name.is_none()) {
+                SyntaxExtension::MissingWord.note();
+            }
             ignore(&[(
                 columns.iter().any(|column| column.mode != ParameterMode::In),
                 "the mode of a column of RETURNS TABLE",
@@ -143,6 +167,9 @@ impl RoutineDefinition {
             routine.returns_set = true;
         } else if !is_procedure && !cursor.is_word_at(1, "null") && cursor.eat_word("returns") {
             routine.returns_set = cursor.eat_word("setof");
+            if cursor.is_word("setof") {
+                return Err(cursor.error());
+            }
             routine.returns = Some(text_until(cursor, &OPTIONS)?.to_owned());
         }
         let mut body = None;
