@@ -105,8 +105,7 @@ fn difference(sql: &str, their_sqlstate: &str) -> Option<String> {
         }
         // Our parsers of other statements also judge options and bodies, which PostgreSQL does later.
         (DIVISION_BY_ZERO, _) if !is_query_or_write(sql) => None,
-        // PostgreSQL's parser takes a call before a string for a type, which its binder then rejects.
-        (DIVISION_BY_ZERO, _) if [") '", ") E'", ") U&'", ") $"].iter().any(|start| sql.contains(start)) => None,
+        (DIVISION_BY_ZERO, _) if has_call_as_type(sql) => None,
         (DIVISION_BY_ZERO, Err(error)) if error.position.is_some() => Some(error.message),
         (DIVISION_BY_ZERO, Ok(_)) if !extensions.is_empty() && !has_join_word(sql) => {
             Some(format!("read with {extensions:?}"))
@@ -118,6 +117,13 @@ fn difference(sql: &str, their_sqlstate: &str) -> Option<String> {
 fn is_query_or_write(sql: &str) -> bool {
     let starts = ["SELECT ", "WITH ", "VALUES ", "TABLE ", "( ", "INSERT ", "UPDATE ", "DELETE ", "MERGE "];
     starts.iter().any(|start| sql.starts_with(start)) && !sql.contains(" ; ")
+}
+
+/// PostgreSQL's parser takes any expressions as the modifiers in `f(x) 'text'` and `::f(x)`, and rejects them later.
+fn has_call_as_type(sql: &str) -> bool {
+    let words: Vec<&str> = sql.split(' ').collect();
+    words.windows(2).any(|pair| pair[0] == ")" && (pair[1].contains('\'') || pair[1].starts_with("$$")))
+        || words.windows(3).any(|three| three[0] == "::" && three[2] == "(")
 }
 
 /// PostgreSQL's parser takes these words for aliases, and its binder then misses the table that they hide.

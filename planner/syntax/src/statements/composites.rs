@@ -2,6 +2,7 @@
 
 use meridian_planner_base::error::SqlError;
 use meridian_proto::sqlstate::SYNTAX_ERROR;
+use sqlparser::keywords::Keyword;
 use sqlparser::tokenizer::Token;
 
 use super::alter_table::table_action;
@@ -16,12 +17,22 @@ use crate::tokens::TokenCursor;
 /// The list after `CREATE TYPE name AS`.
 pub(crate) fn attributes(cursor: &mut TokenCursor) -> Result<NewObject, SqlError> {
     let columns = read_all(TextOrigin::Client, cursor, |parser| {
-        parser.parenthesized(|parser| if parser.is(&Token::RParen) { Ok(Vec::new()) } else { parser.list(new_column) })
+        parser.parenthesized(|parser| if parser.is(&Token::RParen) { Ok(Vec::new()) } else { parser.list(attribute) })
     })?;
     if !columns.iter().all(has_only_type) {
         return Err(only_types());
     }
     Ok(NewObject::Composite(Box::new(CreateTable::of_type(columns)?)))
+}
+
+/// Released versions take NULL after the type.
+fn attribute(parser: &mut Parser) -> Parsed<NewColumn> {
+    let new = new_column(parser)?;
+    let last = &parser.all_tokens()[parser.position() - 1];
+    if matches!(&last.token, Token::Word(word) if word.keyword == Keyword::NULL) {
+        SyntaxExtension::IdleClause.note();
+    }
+    Ok(new)
 }
 
 /// ADD, DROP, ALTER and RENAME ATTRIBUTE.

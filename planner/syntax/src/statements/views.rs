@@ -37,6 +37,9 @@ pub(crate) fn create_view(start: &TokenCursor) -> Result<Option<Statement>, SqlE
     let if_not_exists = cursor.eat_words(&["if", "not", "exists"]);
     let (schema, name) = cursor.qualified()?;
     let if_not_exists = if_not_exists || cursor.eat_words(&["if", "not", "exists"]);
+    if if_not_exists {
+        SyntaxExtension::OtherFeature.note();
+    }
     let copies_grants = cursor.eat_words(&["copy", "grants"]);
     let columns = column_names(cursor)?;
     // A replaced view always keeps its grants.

@@ -11,6 +11,7 @@ use sqlparser::tokenizer::{Location, Span, Token, TokenWithSpan};
 
 use super::escapes::{decode_escaped, decode_unicode};
 use super::operators::{first_operator, punctuation_token};
+use crate::leniency::SyntaxExtension;
 
 pub(super) fn build_tokens(text: &str) -> Result<Vec<TokenWithSpan>, SqlError> {
     let mut builder = TokenBuilder {
@@ -85,6 +86,7 @@ impl TokenBuilder<'_> {
         if has_stray_underscore || (number == "0" && names_radix) {
             return Err(error_near("trailing junk after numeric literal", written));
         }
+        SyntaxExtension::OtherSpelling.note();
 
         if letters.is_empty() || letters == "L" {
             self.push(Token::Number(number.to_owned(), letters == "L"), lexeme.start, lexeme.end);
