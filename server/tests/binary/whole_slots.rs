@@ -220,7 +220,7 @@ async fn a_long_series_streams_through_a_window_and_few_outer_rows_read_few_inne
                    FROM p ORDER BY 1";
     assert_eq!(sql.rows(nearest).await, ["600", "800"]);
     let plan = plan(&sql, nearest).await;
-    assert_eq!(total(&plan, "rows returned"), 2 + 4, "{plan}");
+    assert_eq!(total(&plan, "rows returned"), 2 + 3, "{plan}");
 }
 
 #[tokio::test]

@@ -20,7 +20,6 @@ use super::{Frame, LoweredExpr, LoweredQuery, QueryLowering, Result};
 use crate::functions::or_empty::or_empty;
 use crate::functions::quantified::quantified;
 use crate::rules::decorrelate::outer_columns;
-use crate::rules::partial_functions::has_partial;
 use crate::rules::sorted_inputs::keep_order;
 use crate::wide_schemas::IndexedSchema;
 
@@ -50,8 +49,8 @@ impl QueryLowering<'_> {
                     // DataFusion cannot join a subquery without columns.
                     rows = self.project(rows.plan, vec![("found", LoweredExpr::constant(true))])?;
                 }
-                if has_partial(&rows.plan) && outer_columns(&rows.plan)?.is_empty() {
-                    // No later row may fail or have side effects.
+                if outer_columns(&rows.plan)?.is_empty() {
+                    // No later row needs to be read, and none may fail or have side effects.
                     rows.plan = LogicalPlanBuilder::from(rows.plan).limit(0, Some(1))?.build()?;
                 }
                 Ok(LoweredExpr::flag(Expr::Exists(Exists::new(subquery(rows.plan), false))))
