@@ -14,7 +14,6 @@ use meridian_proto::object::SchemaObject;
 use meridian_proto::pending_ddl::pending_ddl_of;
 use meridian_proto::role::{ObjectClass, Privileges};
 
-use super::cached;
 use super::collations;
 use super::domains;
 use super::enums::user_type;
