@@ -18,7 +18,9 @@ SELECT g, md5(string_agg(concat_ws(' ', sqrt(p / 7), ln(p / (p + 0.01)), ln(p), 
 SELECT n, v::int8, v::numeric(22, 2) FROM edges WHERE abs(v) < 9.3e18 ORDER BY n;
 SELECT sum(a::int) FROM m WHERE abs(a) < 1e9;
 SELECT a::int FROM m WHERE g = 18;
+--> error 22003
 SELECT a / b FROM m WHERE g = 3;
+--> error 22012
 -- Comparisons and groups ignore the scale.
 SELECT count(*) FILTER (WHERE a = b), count(*) FILTER (WHERE a < b), count(*) FILTER (WHERE a > 10), count(*) FILTER (WHERE a <= p), count(DISTINCT a) FROM m;
 SELECT count(*), sum(time) FROM m WHERE a >= -1.5 AND b < 10000;
@@ -30,23 +32,38 @@ SELECT n, sum(v) OVER w, avg(v) OVER w FROM edges WINDOW w AS (ORDER BY n ROWS 2
 SELECT sum(small + 1), sum(small + 2), avg(small * 3), sum(5 - small), sum(small * 0), sum(k + 1), sum(k - 7), avg(k + small), sum(big + 1), sum(big - k) FROM m;
 SELECT g % 3, sum(small + 1), sum(small * small::int), sum(2 * time + 1), avg(p * 2 + 1), count(*) FROM m GROUP BY 1 ORDER BY 1;
 SELECT sum(small + 1000::int2) FROM m;
+--> error 22003
 SELECT sum(k + 1), sum(k + 20000000) FROM m;
+--> error 22003
 SELECT sum(k * 2 - k) FROM m;
+--> error 22003
 SELECT sum(big * 2 - big) FROM m;
+--> error 22003
 SELECT sum(k * 2) FILTER (WHERE k < 1000000000), sum(big + big) FILTER (WHERE g < 10) FROM m;
 -- A sum of finite floats must not become infinite.
 SELECT sum(1e308::float8) FROM generate_series(1, 2);
+--> error 22003
 SELECT sum(3e38::float4) FROM generate_series(1, 2);
+--> error 22003
 UPDATE m SET x = CASE g WHEN 1 THEN 1e308 WHEN 2 THEN 'Infinity' WHEN 3 THEN 'NaN' ELSE 1e306 END;
 SELECT sum(x) FROM m WHERE g = 1;
+--> error 22003
 SELECT avg(x) FROM m WHERE g = 1;
+--> error 22003
 SELECT g, sum(x) FROM m GROUP BY g;
+--> error 22003
 SELECT g, sum(x), avg(x) FROM m WHERE g IN (2, 3) GROUP BY g ORDER BY g;
 SELECT sum(x) FROM m WHERE g > 3;
+--> error 22003
 SELECT time % 2, sum(x) FROM m WHERE g > 3 GROUP BY 1;
+--> error 22003
 SELECT sum(DISTINCT x * (1 + k / 1e10::float8)) FROM m WHERE g = 1;
+--> error 22003
 SELECT sum(DISTINCT x) FROM m WHERE g = 2;
 SELECT sum(x) FILTER (WHERE g = 1) FROM m WHERE g < 3 GROUP BY time / 1000;
+--> error 22003
 SELECT sum(x) OVER (ORDER BY time) FROM m WHERE g = 1;
+--> error 22003
 SELECT sum(x) OVER (ORDER BY time ROWS 1 PRECEDING) FROM m WHERE g = 1;
+--> error 22003
 SELECT DISTINCT sum(x) OVER (ORDER BY time ROWS 1 PRECEDING) FROM m WHERE g = 2;
