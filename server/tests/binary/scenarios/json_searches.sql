@@ -22,8 +22,8 @@ SELECT jsonb_path_query(doc, 'strict $.a.missing') FROM m WHERE time = 20;
 SELECT key, count(*), count(DISTINCT value) FROM m, jsonb_each(doc) WHERE time > 12 GROUP BY key ORDER BY key COLLATE "C";
 SELECT r.key, count(*), sum((r.a ->> 'k')::int) FROM m, jsonb_to_record(doc) AS r (key text, a jsonb) WHERE time > 12 GROUP BY 1 ORDER BY r.key COLLATE "C";
 SELECT r.key FROM m, jsonb_to_record(doc) AS r (key text) WHERE time IN (4, 5);
---> error 22023
 SELECT r.key FROM m, jsonb_to_record(doc) AS r (key text) WHERE time = 2;
+--> error 22023
 SELECT g, jsonb_object_agg(doc -> 'b' ->> 0, time ORDER BY time), jsonb_agg(doc -> 'key' ORDER BY time DESC) FILTER (WHERE time < 20) FROM m WHERE time > 12 GROUP BY g ORDER BY g;
 SELECT to_jsonb('{-0,-0.5,1e300,1e-7,NaN}'::float8[]), to_jsonb(-0::float8), to_jsonb(E'\x01"\\é'::text), to_jsonb('{"b": 1,"a":1e2}'::json);
 -- Ordered arrays and strings of groups.
