@@ -42,6 +42,10 @@ impl Binder<'_> {
         let is_built_in = arguments.is_empty() && name.schema.as_deref().is_none_or(|schema| schema == "pg_catalog");
         match name.name.as_str() {
             "bpchar" if is_built_in => Ok(BoundField::new("", ExprType::Char)),
+            // The functions of JSON paths take their path as a text.
+            "jsonpath" if is_built_in && self.catalog.user_type(&name).is_none() => {
+                Ok(BoundField::new("", ExprType::Text))
+            }
             "unknown" if is_built_in => Ok(BoundField::new("", ExprType::Unknown)),
             "record" if is_built_in => Ok(BoundField::new("", ExprType::record(Vec::new()))),
             _ => built_in.or_else(|error| {

@@ -102,9 +102,9 @@ impl QueryLowering<'_> {
             let key = LoweredExpr::constant(field.name.as_str());
             let member = self.kernel(if is_jsonb { "json_get" } else { "verbatim_get" }, vec![json.clone(), key])?;
             let is_given = member.expr.clone().is_not_null();
-            let mut value = self.value_of_json(member, is_jsonb, field.into())?;
-            if let Some(base) = base {
-                let kept = self.field(base.clone(), position)?;
+            let kept = base.map(|base| self.field(base.clone(), position)).transpose()?;
+            let mut value = self.value_of_json(member, is_jsonb, kept.as_ref(), field.into())?;
+            if let Some(kept) = kept {
                 let kept = self.represent(kept, &value.data_type)?;
                 value = value.when(is_given, Some(kept));
             }
@@ -117,7 +117,14 @@ impl QueryLowering<'_> {
         self.row(is_there.or(lit(base.is_some())), fields)
     }
 
-    fn value_of_json(&mut self, json: LoweredExpr, is_jsonb: bool, to: DeclaredType<'_>) -> Result<LoweredExpr> {
+    /// A record takes the fields that its object lacks from `base`.
+    fn value_of_json(
+        &mut self,
+        json: LoweredExpr,
+        is_jsonb: bool,
+        base: Option<&LoweredExpr>,
+        to: DeclaredType<'_>,
+    ) -> Result<LoweredExpr> {
         let kind = self.kernel("jsonb_typeof", vec![json.clone()])?.expr;
         let is = |name: &str| kind.clone().eq(lit(name));
         let no_path = LoweredExpr::constant(ScalarValue::List(ScalarValue::new_list(&[], &DataType::Utf8, true)));
@@ -125,12 +132,18 @@ impl QueryLowering<'_> {
         match (to.value_type, to.element()) {
             (ExprType::Json | ExprType::Jsonb, _) => self.input(json.when(!is("null"), None), to),
             (ExprType::Record(_), _) => {
-                self.record_of_json(json.when(!is("null"), None), is_jsonb, None, to.value_type)
+                let has_members = (!is("null")).and(!is("string"));
+                let object = json.when(has_members.clone(), None);
+                let filled = self.record_of_json(object, is_jsonb, base, to.value_type)?;
+
+                let read = self.input(text.when(is("string"), None), to)?;
+                let read = self.represent(read, &filled.data_type)?;
+                Ok(filled.when(has_members, Some(read)))
             }
             (_, Some(element)) => {
                 let elements = self.kernel("verbatim_nested_elements", vec![json])?;
                 let listed =
-                    self.each(elements, |lowering, member| lowering.value_of_json(member, is_jsonb, element))?;
+                    self.each(elements, |lowering, member| lowering.value_of_json(member, is_jsonb, None, element))?;
                 let read = self.input(text, to)?;
                 let read = self.represent(read, &listed.data_type)?;
                 Ok(listed.when(is("array"), Some(read)))
