@@ -140,7 +140,7 @@ impl<'a> Scanner<'a> {
         let measurement = self.name(false, b", ").ok_or("a measurement")?;
         line.tags.clear();
         while self.take(b',') {
-            let key = self.key().ok_or("tag=value")?;
+            let key = self.key(b", =").ok_or("tag=value")?;
             line.tags.push((key, self.name(false, b", =").ok_or("the value of a tag")?));
         }
         if !line.tags.is_sorted_by(|left, right| left.0 < right.0) {
@@ -158,7 +158,8 @@ impl<'a> Scanner<'a> {
         line.timestamp = None;
         self.skip_all(b" ");
         while line.fields.is_empty() || self.take(b',') {
-            let key = self.key().ok_or("field=value")?;
+            // InfluxDB escapes a quote in the key of a field, and in no other name.
+            let key = self.key(b", =\"").ok_or("field=value")?;
             line.fields.push((key, self.value()?));
         }
         if self.skip_all(b" \t\r") && !self.is_at_end() {
@@ -176,8 +177,8 @@ impl<'a> Scanner<'a> {
         Ok(())
     }
 
-    fn key(&mut self) -> Option<Cow<'a, str>> {
-        self.name(true, b", =").filter(|_| self.take(b'='))
+    fn key(&mut self, escaped: &[u8]) -> Option<Cow<'a, str>> {
+        self.name(true, escaped).filter(|_| self.take(b'='))
     }
 
     /// Reads up to a separator. A backslash before one of `escaped` makes that byte part of the name.
@@ -356,6 +357,11 @@ mod tests {
         check(br#"a\ b,p=\\nas\logs,q\==\,=\  s="\"\\\n""#, &[r#"1 a b|p:\\nas\logs|q=:,= |s='"\\n'"#]);
         check(br"m,p=a\\ b v=t", &[r"1 m|p:a\ b|v=Boolean(true)"]);
         check(br"m,p=C:\\ v=t 5", &[r"1 m|p:C:\|v=Boolean(true)@5"]);
+    }
+
+    #[test]
+    fn a_quote_is_escaped_only_in_the_key_of_a_field() {
+        check(br#"m\"n,t\"u=a\"b f\"x=t,g"y=t"#, &[r#"1 m\"n|t\"u:a\"b|f"x=Boolean(true)|g"y=Boolean(true)"#]);
     }
 
     #[test]
