@@ -24,7 +24,7 @@ const OPTIONS = {
   epoch: ["s", "ms", "us", "ns", "spreadsheet"],
   decimal: ["point", "comma"],
   delimiter: "a character, or tab",
-  encoding: "such as shift_jis",
+  encoding: "such as windows-1251",
   header: ["yes", "no"],
   "no-quotes": ["yes"],
   dialect: ["csv", "spark", "text"],

@@ -7,6 +7,7 @@
 //! Modules in order; each uses only those above it.
 
 mod options;
+mod encodings;
 mod input;
 mod record;
 mod row_batch;

@@ -96,7 +96,7 @@ pub struct LoadArgs {
     /// The reading of a time that a change of clocks repeats or skips, where the order of the rows does not tell
     #[arg(long, value_name = "READING", value_parser = one_of(&CHOICES))]
     clock_change: Option<ClockChoice>,
-    /// An encoding other than UTF-8, UTF-16 and Windows-1252, such as shift_jis
+    /// An encoding that is not detected, such as windows-1251
     #[arg(long, value_name = "NAME")]
     encoding: Option<String>,
     /// Whether the first row names the columns: yes or no

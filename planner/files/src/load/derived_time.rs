@@ -13,6 +13,7 @@ use super::rows::FileCopy;
 use super::target::TargetColumn;
 use super::time_parts::{DerivedTime, TimePart, TimeParts, parse_span_us};
 use super::time_text::{parse_clock_us, parse_period_us};
+use super::wide_tables::LabelKind;
 
 const YEAR: &[&str] = &["year", "yr", "yyyy", "yy", "jahr", "año", "ano", "anno", "année", "annee"];
 const QUARTER: &[&str] = &["quarter", "qtr", "quartal", "trimestre"];
@@ -44,7 +45,10 @@ struct PartColumn<'a> {
 /// The possible recipes for the time of a file, the finest first. A column of dates alone needs none.
 pub(super) fn suggest_recipes(copy: &FileCopy, options: &LoadOptions) -> Vec<TimeRecipe> {
     let columns = part_columns(copy);
-    let day = find_packed_date(copy, &columns, options).or_else(|| find_day(&columns, options));
+    let day = find_label_time(copy)
+        .map(|label| vec![label])
+        .or_else(|| find_packed_date(copy, &columns, options))
+        .or_else(|| find_day(&columns, options));
     let Some(day) = day else { return find_epoch(copy).into_iter().collect() };
     let last = day[day.len() - 1].0;
 
@@ -60,6 +64,18 @@ pub(super) fn suggest_recipes(copy: &FileCopy, options: &LoadOptions) -> Vec<Tim
         recipes.push(day);
     }
     recipes
+}
+
+/// The column with the dates or periods in the header of a wide table. Other dates describe a whole row of that table.
+pub(super) fn find_label_time(copy: &FileCopy) -> Option<(TimePart, String)> {
+    let wide = copy.file.layout.as_ref()?.wide.as_ref()?;
+    let part = match wide.kind {
+        LabelKind::Date => TimePart::Date,
+        LabelKind::Period => TimePart::Period,
+        LabelKind::Hour | LabelKind::Clock | LabelKind::Month => return None,
+    };
+    let column = copy.file.columns.iter().position(|column| column.position == wide.label_position())?;
+    Some((part, copy.conversions[column].target.name.clone()))
 }
 
 pub(super) fn has_clock(recipe: &TimeRecipe) -> bool {

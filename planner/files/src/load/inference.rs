@@ -391,17 +391,23 @@ impl ColumnInference<'_> {
         Ok(Some(DATE_ORDERS[order]))
     }
 
-    /// The order in which dates are the first days of months or quarters. In the other one they would be a few days in
-    /// January of several years. The first of January is the same in both.
+    /// The order in which dates are the first days of all months or quarters. In the other one they would be the same
+    /// few days in January of several years. The first of January is the same in both.
     fn order_of_months(&self) -> Option<DateOrder> {
         const SPAN_US_MIN: i64 = 2 * 365 * US_PER_DAY;
+        const FIRST: u32 = 1 << 1;
+        const QUARTERS: u32 = FIRST | (1 << 4) | (1 << 7) | (1 << 10);
+        const MONTHS: u32 = QUARTERS | (QUARTERS << 1) | (QUARTERS << 2);
+        // A quarter may be named by any of its months.
+        let is_cycle = |months: u32| [MONTHS, QUARTERS, QUARTERS << 1, QUARTERS << 2].contains(&months);
+
         let profile = &self.column.profile;
         let (first, last) = profile.time_range_us?;
         let is_long = last.saturating_sub(first) >= SPAN_US_MIN;
-        match profile.date_parts_max {
+        match profile.date_parts {
             _ if profile.has_spelling(ValueSpelling::ShortYear) => None,
-            [1 | 10..=12, 1] if is_long => Some(DateOrder::Mdy),
-            [1, 10..=12] if is_long => Some(DateOrder::Dmy),
+            [months, FIRST] if is_long && (months == FIRST || is_cycle(months)) => Some(DateOrder::Mdy),
+            [FIRST, months] if is_long && is_cycle(months) => Some(DateOrder::Dmy),
             _ => None,
         }
     }

@@ -13,6 +13,7 @@ use flate2::read::MultiGzDecoder;
 use meridian_planner_base::error::SqlError;
 use xxhash_rust::xxh3::Xxh3;
 
+use super::encodings::find_east_asian;
 use super::options::{LoadOptions, bad_file};
 use crate::path_keys::PathKey;
 
@@ -202,9 +203,10 @@ impl InputFile {
             (None, _, true) => Ok(UTF_16LE),
             _ if self.is_utf8 => Ok(UTF_8),
             _ => match for_blocks(self.text(UTF_8)?, |_| ()) {
-                Err(error) if error.kind() == io::ErrorKind::InvalidData => {
-                    check_western(contents).map(|()| WINDOWS_1252)
-                }
+                Err(error) if error.kind() == io::ErrorKind::InvalidData => match check_western(contents) {
+                    Ok(()) => Ok(WINDOWS_1252),
+                    Err(error) => find_east_asian(self.decompressed()?)?.ok_or(error),
+                },
                 checked => checked.map(|()| UTF_8),
             },
         }

@@ -1,7 +1,7 @@
 //! Finds the rows within a JSON document, such as the answer `{"total": 2, "records": [...]}` of an API.
 //!
 //! A path is the keys from the outermost value on, joined by points. A number is a place in an array. A single
-//! point is that value itself.
+//! point is that value itself. A star is each element of an array of series, whose rows then form one table.
 
 use std::collections::HashSet;
 use std::io;
@@ -22,19 +22,24 @@ struct Candidate<'a> {
     path: String,
     /// Its first row, or its arrays. `None` for a shape that only `--rows` makes a table.
     fields: Option<&'a JsonObject>,
+    /// Whether it is an array of one flat object without a time, such as a unit.
+    is_description: bool,
 }
 
 /// The path of the rows in a file's only object; `None` if that object is a row itself.
 pub(super) fn pick_rows(document: &JsonObject) -> io::Result<Option<String>> {
     let mut candidates = Vec::new();
     add_candidates(document, ROOT, &mut candidates);
+    let has_timed_rows = candidates.iter().any(|candidate| candidate.fields.is_some_and(has_time));
+    candidates.retain(|candidate| !(has_timed_rows && candidate.is_description));
+
     let reason = match candidates.as_slice() {
         [] => return Ok(None),
-        [Candidate { path, fields: Some(fields) }] if has_time(fields) || !has_time(document) => {
+        [Candidate { path, fields: Some(fields), .. }] if has_time(fields) || !has_time(document) => {
             return Ok(Some(path.clone()));
         }
-        [Candidate { path, fields: Some(_) }] => format!("it has a time, and rows without one: use --rows {path}"),
-        [Candidate { path, fields: None }] => {
+        [Candidate { path, fields: Some(_), .. }] => format!("it has a time, and rows without one: use --rows {path}"),
+        [Candidate { path, fields: None, .. }] => {
             format!("the table at {path} is no array of objects and no object of equal arrays: use --rows {path}")
         }
         several => {
@@ -84,19 +89,54 @@ pub(super) fn find_value<'a>(object: &'a JsonObject, path: &str) -> Option<&'a V
 }
 
 /// The rows at a path. It has an array of rows, an array for each column, or an object with a key for each row.
-pub(super) fn take_rows(document: Value, path: &str) -> Result<Vec<JsonObject>, String> {
+pub(super) fn take_rows(mut document: Value, path: &str) -> Result<Vec<JsonObject>, String> {
+    // The reader passes on the elements of an outermost array one by one.
+    let rows = match path.strip_prefix("*.") {
+        Some(rest) => take_series_rows(document, "series", rest),
+        None => take_all_rows(&mut document, path),
+    };
+    rows.ok_or_else(|| format!("--rows {path} names no array of rows and no object of equal arrays"))
+}
+
+fn take_all_rows(document: &mut Value, path: &str) -> Option<Vec<JsonObject>> {
+    let Some((outer, rest)) = path.split_once(".*.") else { return take_table(document, path) };
+    let Value::Array(all_series) = take_value(document, outer, &mut Vec::new())? else { return None };
+    let name = outer.rsplit('.').next()?;
+
+    let mut rows = Vec::new();
+    for series in all_series {
+        rows.extend(take_series_rows(series, name, rest)?);
+    }
+    Some(rows)
+}
+
+/// Each row also gets the other members of its series, which tell it from the rows of other series.
+fn take_series_rows(mut series: Value, name: &str, path: &str) -> Option<Vec<JsonObject>> {
+    let mut rows = take_all_rows(&mut series, path)?;
+    for (key, value) in series.as_object()? {
+        for row in &mut rows {
+            let mut label = format!("{name}.{key}");
+            while row.contains_key(&label) {
+                label = format!("{name}.{label}");
+            }
+            row.insert(label, value.clone());
+        }
+    }
+    Some(rows)
+}
+
+fn take_table(document: &mut Value, path: &str) -> Option<Vec<JsonObject>> {
     let mut names = Vec::new();
     let index = if path == "data" { document.get("index").and_then(Value::as_array).cloned() } else { None };
-    let table = if path == ROOT { Some(document) } else { take_value(document, path, &mut names) };
-    let rows = match table {
+    let table = if path == ROOT { Some(document.take()) } else { take_value(document, path, &mut names) };
+    let rows: Option<Vec<JsonObject>> = match table {
         Some(Value::Array(items)) => items.into_iter().map(|item| to_row(item, &names)).collect(),
         Some(Value::Object(columns)) if common_length(&columns).is_some() => transpose(columns),
         Some(Value::Object(columns)) if has_keyed_columns(&columns) => Some(transpose_keyed(columns)),
         Some(Value::Object(rows)) => rows.into_iter().map(|(key, value)| to_keyed_row(key, value)).collect(),
         _ => None,
     };
-    let mut rows: Vec<JsonObject> =
-        rows.ok_or_else(|| format!("--rows {path} names no array of rows and no object of equal arrays"))?;
+    let mut rows = rows?;
 
     // pandas writes the index of its rows beside them, and it often is their time.
     if let Some(index) = index
@@ -106,7 +146,7 @@ pub(super) fn take_rows(document: Value, path: &str) -> Result<Vec<JsonObject>, 
             row.entry("index").or_insert(value);
         }
     }
-    Ok(rows)
+    Some(rows)
 }
 
 /// An array is a row too. Its columns are numbered, unless there is a name for each.
@@ -132,13 +172,13 @@ fn to_keyed_row(key: String, value: Value) -> Option<JsonObject> {
 fn add_candidates<'a>(object: &'a JsonObject, path: &str, candidates: &mut Vec<Candidate<'a>>) {
     if has_columns(object) {
         let fields = common_length(object).map(|_| object);
-        return candidates.push(Candidate { path: path.to_owned(), fields });
+        return candidates.push(Candidate { path: path.to_owned(), fields, is_description: false });
     }
     if has_keyed_columns(object) {
-        return candidates.push(Candidate { path: path.to_owned(), fields: Some(object) });
+        return candidates.push(Candidate { path: path.to_owned(), fields: Some(object), is_description: false });
     }
     if has_row_keys(object) {
-        return candidates.push(Candidate { path: path.to_owned(), fields: None });
+        return candidates.push(Candidate { path: path.to_owned(), fields: None, is_description: false });
     }
 
     for (key, value) in object {
@@ -146,7 +186,9 @@ fn add_candidates<'a>(object: &'a JsonObject, path: &str, candidates: &mut Vec<C
         match value {
             Value::Object(inner) => add_candidates(inner, &path, candidates),
             Value::Array(items) if items.first().is_some_and(is_nested) => {
-                candidates.push(Candidate { path, fields: items[0].as_object() });
+                let fields = items[0].as_object();
+                let is_plain = fields.is_some_and(|fields| !has_time(fields) && !fields.values().any(is_nested));
+                candidates.push(Candidate { path, fields, is_description: items.len() == 1 && is_plain });
             }
             _ => {}
         }
@@ -194,20 +236,23 @@ fn is_nested(value: &Value) -> bool {
     value.is_object() || value.is_array()
 }
 
-/// A key may have points itself. `names` gets the names of columns that stand beside the value.
-fn take_value(container: Value, path: &str, names: &mut Vec<String>) -> Option<Value> {
-    let members: Vec<(String, Value)> = match container {
+/// Removes a value. A key may have points itself. `names` gets the names of columns that stand beside the value.
+fn take_value(container: &mut Value, path: &str, names: &mut Vec<String>) -> Option<Value> {
+    match container {
         Value::Object(object) => {
-            *names = column_names(&object).unwrap_or_default();
-            object.into_iter().collect()
+            *names = column_names(object).unwrap_or_default();
+            object.shift_remove(path).or_else(|| {
+                object.iter_mut().find_map(|(key, value)| {
+                    take_value(value, path.strip_prefix(key.as_str())?.strip_prefix('.')?, names)
+                })
+            })
         }
-        Value::Array(items) => items.into_iter().enumerate().map(|(place, item)| (place.to_string(), item)).collect(),
-        _ => return None,
-    };
-    members.into_iter().find_map(|(key, value)| match path.strip_prefix(&key)? {
-        "" => Some(value),
-        rest => take_value(value, rest.strip_prefix('.')?, names),
-    })
+        Value::Array(items) => match path.split_once('.') {
+            Some((place, rest)) => take_value(items.get_mut(place.parse::<usize>().ok()?)?, rest, names),
+            None => items.get_mut(path.parse::<usize>().ok()?).map(Value::take),
+        },
+        _ => None,
+    }
 }
 
 /// `None` unless the names are distinct, since a row would lose a value otherwise.

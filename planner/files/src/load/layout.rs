@@ -49,7 +49,7 @@ pub(super) struct TextLayout {
     /// The path of the time within each row of JSON, if it lies in a nested object.
     time_path: Option<String>,
     /// The columns that become rows.
-    wide: Option<WideColumns>,
+    pub wide: Option<WideColumns>,
 }
 
 #[derive(Clone)]

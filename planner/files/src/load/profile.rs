@@ -107,8 +107,8 @@ pub(super) struct ColumnProfile {
     pub number_range: Option<(i64, i64)>,
     /// Earliest and latest time, to within a day.
     pub time_range_us: Option<(i64, i64)>,
-    /// The greatest first and second number of the dates like `01/02/2024`.
-    pub date_parts_max: [u8; 2],
+    /// A bit for each first number of the dates like `01/02/2024`, and one for each second number.
+    pub date_parts: [u32; 2],
     /// The first value like `08:00-09:00`, whose end can be read as a zone.
     pub first_period: Option<ExampleValue>,
     /// The first number like `+49` or `12E3`, which may be a code.
@@ -367,8 +367,8 @@ impl ColumnProfile {
                 });
                 if fits.contains(&true) {
                     self.orders.add(fits, value, line);
-                    for (greatest, part) in self.date_parts_max.iter_mut().zip(parts) {
-                        *greatest = parse::<u8>(part).unwrap_or(0).max(*greatest);
+                    for (seen, part) in self.date_parts.iter_mut().zip(parts) {
+                        *seen |= 1u32 << parse::<u32>(part).filter(|number| *number < u32::BITS).unwrap_or(0);
                     }
                     self.spellings |= u32::from(parts[2].len() == 2) << ValueSpelling::ShortYear as u8;
                 }

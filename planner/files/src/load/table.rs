@@ -9,7 +9,7 @@ use meridian_proto::modifier::cut_name;
 use meridian_proto::time::US_PER_DAY;
 
 use super::conversion::ColumnConversion;
-use super::derived_time::{TimeRecipe, has_clock, suggest_recipes, try_recipe};
+use super::derived_time::{TimeRecipe, find_label_time, has_clock, suggest_recipes, try_recipe};
 use super::file::{FileColumn, LoadFile, is_instant};
 use super::inference::{ColumnInference, ReadingEvidence};
 use super::json_document::WHOLE_HINT;
@@ -151,8 +151,10 @@ impl TablePlan {
     /// The first column with a time in every row. Times that differ go before a constant, and clocks before dates.
     fn pick_time_column(&self, options: &LoadOptions) -> Option<&TargetColumn> {
         let sources = |name: &str| -> Vec<_> { self.copies.iter().map(|copy| copy.source(name)).collect() };
+        let label = self.copies.first().and_then(find_label_time);
         let fits = |column: &&TargetColumn| match &options.time_column {
             Some(chosen) => sources(&column.name).iter().flatten().any(|source| source.is_named(chosen)),
+            None if label.as_ref().is_some_and(|(_, name)| *name != column.name) => false,
             None => sources(&column.name).iter().all(|source| source.is_some_and(|source| !source.has_nulls)),
         };
         let rank = |column: &&TargetColumn| {

@@ -12,6 +12,7 @@ use super::time_text::{parse_clock_us, parse_period_us};
 
 /// Fewest labels of a kind that make a table wide.
 const LABELS_MIN: usize = 2;
+const LAST_HOUR: u8 = 24;
 
 #[derive(Clone)]
 pub(super) struct WideColumns {
@@ -21,11 +22,12 @@ pub(super) struct WideColumns {
     kept: Vec<usize>,
     /// The position of each other column, and the time in its label.
     times: Vec<(usize, String)>,
+    pub kind: LabelKind,
 }
 
 /// Has the name of the column for the labels, by which the time is later put together.
 #[derive(Clone, Copy, PartialEq, Eq)]
-enum LabelKind {
+pub(super) enum LabelKind {
     Hour,
     Clock,
     Month,
@@ -43,7 +45,8 @@ impl WideColumns {
             return Err(io::Error::other("--unpivot needs a header with dates, years, periods, months or hours"));
         };
 
-        let mut wide = Self { names: Vec::new(), kept: Vec::new(), times: Vec::new() };
+        let named = if kind == LabelKind::Hour { pick_number_kind(labels)? } else { kind };
+        let mut wide = Self { names: Vec::new(), kept: Vec::new(), times: Vec::new(), kind: named };
         for (position, label) in labels.iter().enumerate() {
             match read[position] {
                 Some((own, time)) if own == kind => wide.times.push((position, time.to_owned())),
@@ -53,8 +56,13 @@ impl WideColumns {
                 }
             }
         }
-        wide.names.extend([kind.column_name().to_owned(), "value".to_owned()]);
+        wide.names.extend([named.column_name().to_owned(), "value".to_owned()]);
         Ok(wide)
+    }
+
+    /// The position of the label in the new rows.
+    pub(super) fn label_position(&self) -> usize {
+        self.kept.len()
     }
 
     /// Visits the rows for one row of the file. Returns false as soon as `visit` does.
@@ -87,6 +95,15 @@ impl LabelKind {
     }
 }
 
+/// What small numbers in a header count. Days of a month and half hours go on beyond the last hour.
+fn pick_number_kind(labels: &[String]) -> io::Result<LabelKind> {
+    let numbers: Vec<u8> = labels.iter().filter_map(|label| parse(label.as_bytes())).collect();
+    if let Some(number) = numbers.iter().find(|number| **number > LAST_HOUR) {
+        return Err(io::Error::other(format!("--unpivot reads numbers as hours or months, and {number} is neither")));
+    }
+    Ok(if numbers.into_iter().eq(1..=12) { LabelKind::Month } else { LabelKind::Hour })
+}
+
 /// The time in a label. Statistical offices and R write years like `Y1961`, `X1961` and `1961 [YR1961]`.
 fn read_label(label: &str) -> Option<(LabelKind, &str)> {
     if DateShape::of(label.as_bytes()).is_some() {
@@ -98,7 +115,7 @@ fn read_label(label: &str) -> Option<(LabelKind, &str)> {
     if parse_clock_us(label).is_some() {
         return Some((LabelKind::Clock, label));
     }
-    if parse::<u8>(label.as_bytes()).is_some_and(|hour| hour <= 24) {
+    if parse::<u8>(label.as_bytes()).is_some_and(|hour| hour <= LAST_HOUR) {
         return Some((LabelKind::Hour, label));
     }
 

@@ -33,6 +33,38 @@ async fn the_tables_of_one_file_are_joined_by_the_names_of_their_columns() {
 }
 
 #[tokio::test]
+async fn the_series_of_a_document_form_one_table() {
+    let site = LoadSite::start().await;
+    let series = r#"[{"id": 1, "rows": [{"id": 7}, {"id": 8}]}, {"id": 2, "rows": [{"id": 9}]}]"#;
+    assert_eq!(site.rows_of("outermost", series, "--rows *.rows").await, ["7|1", "8|1", "9|2"]);
+    let nested = format!(r#"{{"sites": [{{"name": "a", "meters": {series}}}]}}"#);
+    assert_eq!(site.rows_of("nested", &nested, "--rows sites.*.meters.*.rows").await, ["7|1|a", "8|1|a", "9|2|a"]);
+    assert_eq!(site.sql.one("SELECT sum(id), sum(meters_id), max(sites_name) FROM nested").await, "24|4|a");
+
+    let described = r#"{"unit": [{"name": "MW"}], "values": [{"day": "2024-01-31", "n": 1}]}"#;
+    assert_eq!(site.rows_of("described", described, "").await, ["2024-01-31|1"]);
+    site.write("two", described.replace(r#"{"name": "MW"}"#, r#"{"name": "MW"}, {"name": "kW"}"#));
+    site.assert_fails("two", "it has several tables");
+}
+
+#[tokio::test]
+async fn an_encoding_is_detected_only_if_the_text_shows_it() {
+    let site = LoadSite::start().await;
+    let file =
+        |word: &[u8], count: usize| [b"n,place\n".to_vec(), [&b"1,"[..], word, b"\n"].concat().repeat(count)].concat();
+    let tokyo = b"\x93\x8c\x8b\x9e\x82\xcc\x93\x56\x8b\x43";
+    site.write("japanese", file(tokyo, 5));
+    site.load("japanese");
+    assert_eq!(site.sql.one("SELECT DISTINCT place FROM japanese").await, "東京の天気");
+
+    let damaged = [file("Москва".as_bytes(), 20), b"2,caf\xe9s\n".to_vec()].concat();
+    for contents in [file(tokyo, 1), file(b"\xcc\xee\xf1\xea\xe2\xe0", 20), file(b"I\xe5\x90m", 30), damaged] {
+        site.write("unclear", contents);
+        site.assert_fails("unclear", "name its encoding with --encoding");
+    }
+}
+
+#[tokio::test]
 async fn annotated_csv_keeps_its_types_and_defaults() {
     let site = LoadSite::start().await;
     let export = "#group,false,false,true,false,false,true\r\n\

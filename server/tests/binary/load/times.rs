@@ -62,11 +62,16 @@ async fn digits_are_no_local_time_and_no_month_by_mistake() {
 #[tokio::test]
 async fn the_first_days_of_months_show_the_order_of_dates() {
     let site = LoadSite::start().await;
-    for (name, days) in [("european", "01/04/2020\n01/10/2022"), ("american", "04/01/2020\n10/01/2022")] {
-        assert_eq!(site.rows_of(name, &format!("day\n{days}\n"), "").await, ["2020-04-01", "2022-10-01"]);
+    let european = "day\n01/01/2020\n01/04/2020\n01/07/2021\n01/10/2022\n";
+    let american = "day\n01/01/2020\n04/01/2020\n07/01/2021\n10/01/2022\n";
+    for (name, contents) in [("european", european), ("american", american)] {
+        assert_eq!(site.rows_of(name, contents, "").await, ["2020-01-01", "2020-04-01", "2021-07-01", "2022-10-01"]);
     }
-    site.write("brief", "day\n01/04/2020\n01/10/2020\n");
+
+    site.write("brief", european.replace("2021", "2020").replace("2022", "2020"));
     site.assert_fails("brief", "--datestyle");
+    site.write("yearly", "day\n10/01/2019\n10/01/2020\n10/01/2022\n");
+    site.assert_fails("yearly", "--datestyle");
 }
 
 #[tokio::test]

@@ -9,6 +9,7 @@ async fn each_value_below_a_time_becomes_a_row() {
         ("land,2019,2020,note\nDE,1,, a\n", ["DE| a|2019|1|2019-01-01", "DE| a|2020|-|2020-01-01"]),
         ("Report\n\nland,Y2019,Y2020,\nDE,1,2,\n", ["DE|2019|1|2019-01-01", "DE|2020|2|2020-01-01"]),
         ("land;2019-Q4;2020-Q1\nDE;1,5;2\n", ["DE|2019-Q4|1.5|2019-10-01", "DE|2020-Q1|2|2020-01-01"]),
+        ("since,2019,2020\n2001-01-31,1,2\n", ["2001-01-31|2019|1|2019-01-01", "2001-01-31|2020|2|2020-01-01"]),
         ("land,1/31/20,2/1/20\nDE,1,2\n", ["DE|2020-01-31|1", "DE|2020-02-01|2"]),
         ("Year,Feb,Mar,J-D\n1880,1,2,3\n", ["1880|3|Feb|1|1880-02-01", "1880|3|Mar|2|1880-03-01"]),
         (
@@ -25,6 +26,15 @@ async fn each_value_below_a_time_becomes_a_row() {
     }
     assert_eq!(site.sql.one("SELECT count(*) FROM timescaledb_information.hypertables").await, cases.len().to_string());
 
+    site.rows_of("shops", "since,2019-01-31,2020-01-31\n2001-01-31,1,2\n2002-01-31,3,4\n", "--unpivot").await;
+    let time = "SELECT column_name FROM timescaledb_information.dimensions WHERE hypertable_name = 'shops'";
+    assert_eq!(site.sql.one(time).await, "date");
+    let months = "1,2,3,4,5,6,7,8,9,10,11,12";
+    site.rows_of("months", &format!("year,{months}\n2024,{months}\n"), "--unpivot").await;
+    assert_eq!(site.sql.one("SELECT time FROM months WHERE value = 12").await, "2024-12-01");
+
+    site.write("days", "month,23,24,25\n2024-01,1,2,3\n");
+    site.assert_fails("days --unpivot", "25 is neither");
     site.write("narrow", "land,n\nDE,1\n");
     site.assert_fails("narrow --unpivot", "--unpivot needs a header with dates");
     site.write("objects", r#"{"2019": 1, "2020": 2}"#);
