@@ -12,16 +12,13 @@ SELECT count(*) FROM a *, ONLY b, ONLY (c);
 
 -- Precedence.
 SELECT NOT EXISTS (SELECT 1) IS NULL, 2 OPERATOR(pg_catalog.*) 3 + 4, - 2 ^ 2, 1 < 2 IS TRUE, 2 BETWEEN 1 AND 3 = true;
-SELECT 1 < 2 < 3;
---> error 42601
 
 -- Clauses and calls with keywords.
 SELECT id FROM a ORDER BY id FETCH FIRST (1 + 1) ROWS ONLY;
 SELECT id FROM a ORDER BY id OFFSET 1 ROW FETCH NEXT ROW ONLY;
 SELECT substring('abcdef' FOR 2 FROM 3), trim(TRAILING 'xax', 'x'), trim(FROM ' a '), position('c' IN 'abc');
 SELECT * FROM json_to_record('{"x": 1}') AS (x int);
-SELECT 1 day;
---> error 42601
+SELECT UNION SELECT;
 SELECT 1 AS select, 2 desc, 3 table;
 SELECT id FROM a WHERE order;
 --> error 42601

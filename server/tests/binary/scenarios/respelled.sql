@@ -81,7 +81,5 @@ SELECT top, top + 1 FROM (SELECT DISTINCT top FROM (VALUES (1)) v (top)) s;
 --> error 0A000
 --! SELECT * FROM extract(year FROM date '2020-01-01');
 --> error 0A000
---! SELECT UNION SELECT;
---> error 0A000
 --! SELECT ROW(1) *< ROW(2);
 --> error 0A000
