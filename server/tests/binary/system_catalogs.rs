@@ -44,8 +44,10 @@ async fn types_are_described_as_in_postgresql() {
     let types = "SELECT oid, typname, typlen, typtype, typcategory, typdelim, typelem, typarray, typinput, typreceive, \
                  format_type(oid, NULL) FROM pg_type";
     let all = theirs.rows(types).await;
-    // The toolkit's summaries, which are listed as domains, are not PostgreSQL's.
-    let known = ours.rows(&format!("{types} WHERE (typtype, typcategory) <> ('d', 'U')")).await;
+    // The toolkit's summaries, which are listed as domains, are not PostgreSQL's. Row types have other OIDs.
+    let row_types = "SELECT unnest(ARRAY[oid, typarray]) FROM pg_type WHERE typtype = 'c'";
+    let known = format!("{types} WHERE (typtype, typcategory) <> ('d', 'U') AND oid NOT IN ({row_types})");
+    let known = ours.rows(&known).await;
     assert!(known.len() > 80);
     for row in known {
         assert!(all.contains(&row), "{row}");

@@ -59,6 +59,14 @@ SELECT pay FROM v;
 --> error 42501
 SELECT id FROM other WHERE EXISTS (SELECT FROM t WHERE t.pay = other.pay);
 --> error 42501
+SELECT EXISTS (SELECT pay FROM t);
+--> error 42501
+SELECT id FROM other WHERE NOT EXISTS (SELECT * FROM t WHERE t.id = other.id);
+--> error 42501
+SELECT EXISTS (SELECT 1 FROM t ORDER BY pay + 1);
+--> error 42501
+DO $$ BEGIN FOR i IN 1..20 LOOP IF EXISTS (SELECT pay FROM t WHERE id = i) THEN NULL; END IF; END LOOP; END $$;
+--> error 42501
 UPDATE other SET pay = t.pay FROM t WHERE t.id = other.id;
 --> error 42501
 DO $$ DECLARE n int; BEGIN FOR i IN 1..20 LOOP SELECT pay INTO n FROM t WHERE id = 1; END LOOP; END $$;

@@ -29,3 +29,27 @@ SELECT '1'::jsonb @? '$.a ? (';
 --> error 42601
 SELECT '1'::jsonb @? '@ + 1';
 --> error 42601
+
+-- The methods datetime and keyvalue.
+CREATE TABLE moments (n int, doc jsonb);
+INSERT INTO moments VALUES (1, '"2024-03-31"'), (2, '"2024-03-31 01:30:00.25"'), (3, '"2024-03-31T03:30:00+2"'), (4, '"2024-03-31 00:10:00-05:30"'),
+    (5, '"23:59:59"'), (6, '"07:00:00.5+01"'), (7, '"2024-02-30"'), (8, '17');
+SELECT n, jsonb_path_query_first(doc, '$.datetime()', silent => true), jsonb_path_query_first(doc, '$.datetime().type()', silent => true) FROM moments ORDER BY n;
+SELECT jsonb_path_query('["01.02.0044 BC", "1.2.2024 AD "]', '$.datetime("DD.MM.YYYY BC")');
+SET TIME ZONE 'Europe/Berlin';
+SELECT n, jsonb_path_match_tz(doc, '$.datetime() < $t.datetime()', '{"t": "2024-03-31 00:45:00+00"}') FROM moments ORDER BY n;
+SET TIME ZONE 'UTC';
+SELECT n, jsonb_path_query_tz(doc, '$ ? (@.datetime() < "2024-03-31 00:45:00+00".datetime())') FROM moments ORDER BY n;
+SELECT doc @? '$ ? (@.datetime() < "2024-03-31 00:45:00+00".datetime())' FROM moments WHERE n = 1;
+--> error 0A000
+SELECT jsonb_path_query(doc, '$.datetime()') FROM moments WHERE n = 8;
+--> error 22031
+SELECT jsonb_path_query('"2024-03"', '$.datetime("YYYY-MM-DD")');
+--> error 22007
+SELECT jsonb_path_query('"2024/03"', '$.datetime("YYYY-MM")');
+--> error 22007
+SELECT jsonb_path_query_array('{"up": [1], "down": {"x": 2}}', '$.keyvalue()'),
+    jsonb_path_query_array('[{"a": 1, "b": 5}, {"c": 7}]', '$.keyvalue() ? (@.value > 2).key'),
+    jsonb_path_match('[{"a": 1}, {"a": 1}]', '$[0].keyvalue().id == $[1].keyvalue().id');
+SELECT jsonb_path_query('1', '$.keyvalue()');
+--> error 2203C
