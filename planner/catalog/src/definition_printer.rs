@@ -44,12 +44,19 @@ impl<'a> DefinitionPrinter<'a> {
     /// the view's readers will. A query that has no such spelling keeps its written form.
     pub fn view(&self, written: &ast::Query, reader: &DefinitionBinder<'_>) -> Result<String, SqlError> {
         let query = self.qualified(written, &self.planning.bind(written)?, DefinitionOwner::View)?;
-        Ok(reader.printed(&self.planning.bind(&query)?, None).unwrap_or_else(|| sql_text(&query)))
+        let bound = self.planning.bind(&query)?;
+        if let Some(printed) = reader.printed(&bound, None) {
+            return Ok(printed);
+        }
+        check_written_slices(&bound)?;
+        Ok(sql_text(&query))
     }
 
     /// A query in its written form, as a continuous aggregate needs it.
     pub fn query(&self, written: &ast::Query) -> Result<String, SqlError> {
-        Ok(sql_text(&self.qualified(written, &self.planning.bind(written)?, DefinitionOwner::View)?))
+        let bound = self.planning.bind(written)?;
+        check_written_slices(&bound)?;
+        Ok(sql_text(&self.qualified(written, &bound, DefinitionOwner::View)?))
     }
 
     /// An expression over the rows of a table. In a key or a generated column it must be immutable.
@@ -267,4 +274,20 @@ fn position_of(table: &Table, column: &str) -> Result<usize, SqlError> {
         .schema
         .position(column)
         .ok_or_else(|| SqlError::new(UNDEFINED_COLUMN, format!("column \"{column}\" does not exist")))
+}
+
+/// In the text of a view, `a[1:2][3]` is an element of a slice, as released versions have stored it.
+fn check_written_slices(query: &BoundQuery) -> Result<(), SqlError> {
+    let one = ExprKind::Constant(1_i32.into());
+    let has_single_subscript = query.any(&mut |part, _| match &part.node {
+        ExprKind::Slice(parts) => {
+            parts.iter().skip(1).step_by(2).any(|first| first.place.is_none() && first.node == one)
+        }
+        _ => false,
+    });
+    if has_single_subscript {
+        return Err(SqlError::unsupported("a single subscript within a slice is not supported in this view")
+            .with_hint("Write both bounds, as in a[1:2][1:3]."));
+    }
+    Ok(())
 }

@@ -135,7 +135,8 @@ async fn definitions_name_the_schema_of_citext_where_it_is_not_searched() {
     let definitions = "SELECT pg_get_constraintdef(oid) FROM pg_constraint WHERE conrelid = 'public.users'::regclass
         UNION ALL SELECT pg_get_indexdef('public.partial'::regclass) UNION ALL SELECT pg_get_viewdef('public.first')
         UNION ALL SELECT pg_get_triggerdef(oid) FROM pg_trigger WHERE tgname = 'renamed'";
-    assert!(!sql.rows(definitions).await.concat().contains("OPERATOR"));
+    let searched = sql.rows(definitions).await;
+    assert!(searched.contains(&"CHECK (((name >= 'a'::citext) AND (name <= 'z'::citext)))".to_owned()), "{searched:?}");
 
     sql.run("SET search_path = ''").await;
     let shown = sql.rows(definitions).await.join("\n");

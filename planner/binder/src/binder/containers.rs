@@ -140,7 +140,11 @@ impl Binder<'_> {
             return Ok(assigned);
         }
         while let [access, ..] = chain {
-            let subscripts = subscripts_of(&value.value_type, chain);
+            let mut subscripts = subscripts_of(&value.value_type, chain);
+            // Released versions stored `(a[2:3])[1]` in views without its parentheses. No new view has that spelling.
+            if is_slice(&subscripts) && subscripts.iter().any(|one| !is_slice(&[*one])) && self.is_in_view() {
+                subscripts.truncate(1);
+            }
             chain = &chain[subscripts.len().max(1)..];
 
             let place = value.place;

@@ -186,7 +186,8 @@ pub(super) fn user_type(catalog: &StatementCatalog, oid: u32) -> Option<&Arc<Sch
 }
 
 pub(super) fn oid_of(catalog: &StatementCatalog, name: &str) -> Option<u32> {
-    let (element, bit) = name.strip_suffix("[]").map_or((name, 0), |element| (element, ARRAY_OID_BIT));
+    let (element, bit) =
+        name.strip_suffix("[]").map_or((name, 0), |element| (element.trim_end_matches("[]"), ARRAY_OID_BIT));
     let name = QualifiedName::parse(element).ok()?;
     if catalog.finds_citext(&name) && catalog.object(&name).is_none() {
         return Some(if bit == 0 { citext::OID } else { citext::ARRAY_OID });

@@ -88,7 +88,8 @@ impl StatementObjects {
 
     /// The rows of a table or view have its OID as their type.
     fn row_type_oid(&self, name: &str) -> Option<u32> {
-        let (name, bit) = name.strip_suffix("[]").map_or((name, 0), |element| (element, ARRAY_OID_BIT));
+        let (name, bit) =
+            name.strip_suffix("[]").map_or((name, 0), |element| (element.trim_end_matches("[]"), ARRAY_OID_BIT));
         Some(self.relation_oid(name).ok()? | bit).filter(|oid| self.row_type_name(*oid).is_some())
     }
 

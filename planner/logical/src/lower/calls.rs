@@ -157,7 +157,7 @@ impl QueryLowering<'_> {
             }
             FunctionImpl::Sql(..) => return self.body(call, values),
             FunctionImpl::Special(SpecialFunction::Numbered) => {
-                let elements = self.kernel("array_elements", values)?;
+                let elements = self.plain(values.remove(0))?;
                 let places = self.kernel("array_places", vec![elements.clone()])?;
                 return Ok(vec![elements, self.represent(places, &ExprType::Int4.array().arrow(None))?]);
             }

@@ -203,7 +203,8 @@ impl RowMaker {
             && self.sources.iter().zip(&self.table.schema.columns).all(is_free)
     }
 
-    fn may_reject_shapes(&self) -> bool {
+    /// Whether new rows may have arrays, and the cluster can store only plain ones.
+    pub(crate) fn may_reject_shapes(&self) -> bool {
         self.cluster_version < ClusterVersion::THIRD
             && self.types.iter().any(|sql_type| matches!(sql_type, SqlType::Array(_)))
     }

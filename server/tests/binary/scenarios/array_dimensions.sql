@@ -15,7 +15,7 @@ SELECT '[1:2][1:1]={1,2}'::int[];
 --> error 22P02
 SELECT '{{{{{{{1}}}}}}}'::int[];
 --> error 54000
-SELECT ARRAY[[1, 2], [3, 4.5]], ARRAY[ARRAY['a'], '{b}'], ARRAY[[[true]], [[NULL]]], ARRAY[[1, 2]]::text[], pg_typeof(ARRAY[[1]]);
+SELECT ARRAY[[1, 2], [3, 4.5]], ARRAY[ARRAY['a'], '{b}'], ARRAY[[[true]], [[NULL::bool]]], ARRAY[[1, 2]]::text[], pg_typeof(ARRAY[[1]]);
 SELECT ARRAY[NULL::int[], '{}'], ARRAY['[0:0]={1}'::int[], '[0:0]={2}'], ARRAY[[]]::int[];
 SELECT ARRAY[[1, 2], [3]];
 --> error 2202E
@@ -27,6 +27,8 @@ SELECT array_fill(7, ARRAY[2, 3]), array_fill(NULL::text, ARRAY[2, 1]), array_fi
 
 -- Stored arrays. Each row of a column has its own dimensions.
 CREATE TABLE m (time int NOT NULL, device int NOT NULL, grid int[][], notes varchar(3)[][], amounts numeric[][]);
+--! SELECT create_hypertable('m', 'time', 'device', 2, chunk_time_interval => 4);
+--! ALTER TABLE m SET (timescaledb.compress, timescaledb.compress_segmentby = 'device');
 INSERT INTO m VALUES
   (1, 1, '{{1,2},{3,4}}', '{{a,b},{c,NULL}}', '{{1.50,2},{3,NaN}}'),
   (2, 1, '{1,2,3,4}', '{a}', '{1.5}'),
@@ -49,7 +51,7 @@ SELECT time, grid FROM m WHERE grid[2][2] = 4 ORDER BY time;
 
 -- Comparisons, groups and order.
 SELECT time FROM m WHERE grid = '{{1,2},{3,4}}' ORDER BY time;
-SELECT time FROM m WHERE amounts = ARRAY[[1.5, 2], [3, 'NaN']] ORDER BY time;
+SELECT time FROM m WHERE amounts = ARRAY[[1.5, 2], [3, 'NaN'::numeric]] ORDER BY time;
 SELECT time FROM m WHERE grid IN ('{1,2,3,4}', '{{1,2}}') OR grid < '{1,2,3}' ORDER BY time;
 SELECT time, grid FROM m ORDER BY grid, time;
 SELECT time, grid FROM m ORDER BY grid DESC NULLS LAST, time LIMIT 4;
@@ -133,7 +135,7 @@ INSERT INTO boards (cells) VALUES ('{{0}}');
 --> error 23514
 ALTER TABLE boards ADD COLUMN labels text[] DEFAULT '{{a},{b}}';
 ALTER TABLE boards ALTER COLUMN start TYPE text[];
-CREATE VIEW corners AS SELECT cells[1][2] AS corner, cells[2:][:1] AS rest, (cells[1:1])[1][1] AS first, start, labels FROM boards;
+CREATE VIEW corners AS SELECT cells[1][2] AS corner, cells[2:][:1] AS rest, (cells[1:1])[1][1] AS first, cells[1:1][2] AS top, start, labels FROM boards;
 ALTER TABLE boards RENAME COLUMN cells TO fields;
 SELECT * FROM corners ORDER BY 1, 2, 3;
 SELECT format_type(atttypid, atttypmod) FROM pg_attribute WHERE attrelid = 'm'::regclass AND attnum > 2 ORDER BY attnum;
@@ -144,7 +146,7 @@ CREATE TYPE spot AS (name text, cells int[][]);
 CREATE DOMAIN positive AS int CHECK (VALUE > 0);
 CREATE TABLE kinds (moods mood[][], spots spot[][], counts positive[][], documents jsonb[], spans interval[], nets inet[], times timestamptz[],
   ids uuid[], ranges numrange[], flags bit(2)[], bytes bytea[]);
-INSERT INTO kinds VALUES ('{{glad},{sad}}', ARRAY[[ROW('a', '{{1},{2}}')::spot], [NULL]], '{{1},{2}}', '{{1.0},{"{\"a\": 1}"}}', '{{1 day},{1 mon}}',
+INSERT INTO kinds VALUES ('{{glad},{sad}}', ARRAY[[ROW('a', '{{1},{2}}')::spot], [NULL::spot]], '{{1},{2}}', '{{1.0},{"{\"a\": 1}"}}', '{{1 day},{1 mon}}',
   '{{::1},{10.0.0.1}}', '{{2024-01-01 00:00+00},{infinity}}', '{{a0eebc99-9c0b-4ef8-bb6d-6bb9bd380a11}}', '{{"[1.0,2)"},{empty}}', '{{01},{10}}',
   '{{"\\x00"},{""}}');
 SELECT * FROM kinds;
@@ -163,24 +165,24 @@ SELECT count(*) FROM kinds;
 -- Routines.
 CREATE FUNCTION transposed(given anyarray) RETURNS anyarray LANGUAGE plpgsql AS $$
 DECLARE
-  result given%TYPE := array_fill(given[1][1], ARRAY[array_length(given, 2), array_length(given, 1)]);
+  result given%TYPE := array_fill(given[1][1], ARRAY[array_length(given, 2), array_length(given, 1)]); --
 BEGIN
   FOR i IN 1 .. array_length(given, 1) LOOP
     FOR j IN 1 .. array_length(given, 2) LOOP
-      result[j][i] := given[i][j];
-    END LOOP;
-  END LOOP;
-  RETURN result;
+      result[j][i] := given[i][j]; --
+    END LOOP; --
+  END LOOP; --
+  RETURN result; --
 END $$;
 SELECT transposed(ARRAY[[1, 2, 3], [4, 5, 6]]), transposed('{{a},{b}}'::text[]);
 CREATE FUNCTION slices(given int[][]) RETURNS SETOF text LANGUAGE plpgsql AS $$
 DECLARE
-  part int[];
-  element int;
+  part int[]; --
+  element int; --
 BEGIN
-  FOREACH element IN ARRAY given LOOP RETURN NEXT element; END LOOP;
-  FOREACH part SLICE 1 IN ARRAY given LOOP RETURN NEXT part; END LOOP;
-  FOREACH part SLICE 2 IN ARRAY given LOOP RETURN NEXT part; END LOOP;
+  FOREACH element IN ARRAY given LOOP RETURN NEXT element; END LOOP; --
+  FOREACH part SLICE 1 IN ARRAY given LOOP RETURN NEXT part; END LOOP; --
+  FOREACH part SLICE 2 IN ARRAY given LOOP RETURN NEXT part; END LOOP; --
 END $$;
 SELECT slices('[0:1][1:1][3:4]={{{1,2}},{{3,NULL}}}');
 SELECT slices('{1}');
@@ -189,14 +191,14 @@ DO $$ DECLARE element int; BEGIN FOREACH element SLICE 1 IN ARRAY ARRAY[[1]] LOO
 --> error 42804
 CREATE FUNCTION from_zero(count int) RETURNS text LANGUAGE plpgsql AS $$
 DECLARE
-  squares int[];
-  late int[] := '{}';
-  total int := 0;
+  squares int[]; --
+  late int[] := '{}'; --
+  total int := 0; --
 BEGIN
-  FOR i IN 0 .. count LOOP squares[i] := i * i + 1; END LOOP;
-  FOR i IN 0 .. count LOOP total := total + squares[i]; END LOOP;
-  late[3] := 1;
-  RETURN concat_ws(' ', squares, total, cardinality(squares), array_length(squares, 1), late);
+  FOR i IN 0 .. count LOOP squares[i] := i * i + 1; END LOOP; --
+  FOR i IN 0 .. count LOOP total := total + squares[i]; END LOOP; --
+  late[3] := 1; --
+  RETURN concat_ws(' ', squares, total, cardinality(squares), array_length(squares, 1), late); --
 END $$;
 SELECT from_zero(5);
 CREATE FUNCTION rows_of(given int[]) RETURNS SETOF int[] LANGUAGE sql AS 'SELECT given[i:i] FROM generate_subscripts(given, 1) i';

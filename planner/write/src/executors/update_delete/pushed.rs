@@ -34,6 +34,7 @@ use crate::executors::constraint_checker::ConstraintChecker;
 use crate::executors::executor::WriteExecutor;
 use crate::executors::write_context::WriteContext;
 use crate::parts::row_identity::identity_positions;
+use crate::parts::rows::RowMaker;
 use crate::parts::unique::KeyHashSet;
 use crate::plan::{ChangeSite, PlanReason, WritePlan};
 use crate::properties::RowSource;
@@ -106,6 +107,10 @@ impl WriteExecutor<'_> {
         let table = &change.table;
         if self.host.routine_context().expects_writes {
             return Ok(Err("a volatile function or a trigger is involved"));
+        }
+
+        if search_plan.maker.as_ref().is_some_and(RowMaker::may_reject_shapes) {
+            return Ok(Err("the table has arrays, and the upgrade is not finalized"));
         }
 
         let query = Arc::clone(&search_plan.query);
