@@ -40,11 +40,11 @@ async fn an_import_is_resumed_catches_up_and_checks_its_rows() {
     let run = |flags: &str| import(&postgres, &to, &format!("--hypertable readings:time --exclude scratch {flags}"));
     check(&run("--dry-run"), 0, &["spot of type point becomes text", "create_hypertable('readings', 'time'"]);
 
-    // An interval that the target cannot hold stops the first run behind the first table.
-    source.run("UPDATE kinds SET span = '100000000 hours', list = '[0:1][1:1]={{1},{2}}' WHERE id = 3").await;
+    // A time that the target cannot hold stops the first run behind the first table.
+    source.run("UPDATE kinds SET moment = '294250-01-01', list = '[0:1][1:1]={{1},{2}}' WHERE id = 3").await;
     check(&run("--jobs 1"), 1, &["Beginning", "could not copy kinds"]);
     assert_eq!(target.one("SELECT count(*) FROM kinds").await, "0");
-    source.run("UPDATE kinds SET span = NULL WHERE id = 3").await;
+    source.run("UPDATE kinds SET moment = NULL WHERE id = 3").await;
     check(&run("--no-finish"), 0, &["Resuming", "\"Devices\" | 1 | 2 | 0", "readings | 3 | 4368 | 4368"]);
 
     target.run("UPDATE kinds SET f = -0.31 WHERE id = 2").await;
