@@ -1,8 +1,8 @@
 //! Runs windows within the memory of statements. DataFusion's operators for them reserve none.
 //!
 //! The common functions, and all frames with a distance of time, are a [`FrameStream`]. A window that needs whole
-//! partitions holds one of them at a time. Any other window is DataFusion's, which computes value by value, and reserves
-//! what the allocator has charged to it.
+//! partitions holds one of them at a time. Any other window is DataFusion's, which computes value by value, and
+//! reserves what the allocator has charged to it.
 
 use std::fmt;
 use std::sync::Arc;
