@@ -109,7 +109,7 @@ UPDATE texts t SET own = ROW(t.*)::text || (SELECT q::text FROM (SELECT t.*) q) 
 --! SELECT xmlelement(name a);
 --> error 0A000
 --! SELECT national character 'a';
---> error 0A000
+--> a
 --! SELECT '1'::money;
 --> error 0A000
 --! CREATE TABLE flags (b macaddr);
