@@ -7,7 +7,7 @@ use sqlparser::tokenizer::Token;
 use crate::tokens::TokenCursor;
 
 /// The words after CREATE [OR REPLACE] for objects that Meridian lacks.
-const OBJECTS: [&[&str]; 23] = [
+const OBJECTS: [&[&str]; 20] = [
     &["access", "method"],
     &["cast"],
     &["conversion"],
@@ -24,12 +24,9 @@ const OBJECTS: [&[&str]; 23] = [
     &["server"],
     &["subscription"],
     &["temp", "recursive", "view"],
-    &["temp", "sequence"],
     &["temporary", "recursive", "view"],
-    &["temporary", "sequence"],
     &["transform"],
     &["trusted"],
-    &["unlogged", "sequence"],
     &["user", "mapping", "for"],
 ];
 
