@@ -22,24 +22,19 @@ struct Candidate<'a> {
     path: String,
     /// Its first row, or its arrays. `None` for a shape that only `--rows` makes a table.
     fields: Option<&'a JsonObject>,
-    /// Whether it is an array of one flat object without a time, such as a unit.
-    is_description: bool,
 }
 
 /// The path of the rows in a file's only object; `None` if that object is a row itself.
 pub(super) fn pick_rows(document: &JsonObject) -> io::Result<Option<String>> {
     let mut candidates = Vec::new();
     add_candidates(document, ROOT, &mut candidates);
-    let has_timed_rows = candidates.iter().any(|candidate| candidate.fields.is_some_and(has_time));
-    candidates.retain(|candidate| !(has_timed_rows && candidate.is_description));
-
     let reason = match candidates.as_slice() {
         [] => return Ok(None),
-        [Candidate { path, fields: Some(fields), .. }] if has_time(fields) || !has_time(document) => {
+        [Candidate { path, fields: Some(fields) }] if has_time(fields) || !has_time(document) => {
             return Ok(Some(path.clone()));
         }
-        [Candidate { path, fields: Some(_), .. }] => format!("it has a time, and rows without one: use --rows {path}"),
-        [Candidate { path, fields: None, .. }] => {
+        [Candidate { path, fields: Some(_) }] => format!("it has a time, and rows without one: use --rows {path}"),
+        [Candidate { path, fields: None }] => {
             format!("the table at {path} is no array of objects and no object of equal arrays: use --rows {path}")
         }
         several => {
@@ -172,13 +167,13 @@ fn to_keyed_row(key: String, value: Value) -> Option<JsonObject> {
 fn add_candidates<'a>(object: &'a JsonObject, path: &str, candidates: &mut Vec<Candidate<'a>>) {
     if has_columns(object) {
         let fields = common_length(object).map(|_| object);
-        return candidates.push(Candidate { path: path.to_owned(), fields, is_description: false });
+        return candidates.push(Candidate { path: path.to_owned(), fields });
     }
     if has_keyed_columns(object) {
-        return candidates.push(Candidate { path: path.to_owned(), fields: Some(object), is_description: false });
+        return candidates.push(Candidate { path: path.to_owned(), fields: Some(object) });
     }
     if has_row_keys(object) {
-        return candidates.push(Candidate { path: path.to_owned(), fields: None, is_description: false });
+        return candidates.push(Candidate { path: path.to_owned(), fields: None });
     }
 
     for (key, value) in object {
@@ -186,9 +181,7 @@ fn add_candidates<'a>(object: &'a JsonObject, path: &str, candidates: &mut Vec<C
         match value {
             Value::Object(inner) => add_candidates(inner, &path, candidates),
             Value::Array(items) if items.first().is_some_and(is_nested) => {
-                let fields = items[0].as_object();
-                let is_plain = fields.is_some_and(|fields| !has_time(fields) && !fields.values().any(is_nested));
-                candidates.push(Candidate { path, fields, is_description: items.len() == 1 && is_plain });
+                candidates.push(Candidate { path, fields: items[0].as_object() });
             }
             _ => {}
         }

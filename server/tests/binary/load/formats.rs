@@ -40,11 +40,6 @@ async fn the_series_of_a_document_form_one_table() {
     let nested = format!(r#"{{"sites": [{{"name": "a", "meters": {series}}}]}}"#);
     assert_eq!(site.rows_of("nested", &nested, "--rows sites.*.meters.*.rows").await, ["7|1|a", "8|1|a", "9|2|a"]);
     assert_eq!(site.sql.one("SELECT sum(id), sum(meters_id), max(sites_name) FROM nested").await, "24|4|a");
-
-    let described = r#"{"unit": [{"name": "MW"}], "values": [{"day": "2024-01-31", "n": 1}]}"#;
-    assert_eq!(site.rows_of("described", described, "").await, ["2024-01-31|1"]);
-    site.write("two", described.replace(r#"{"name": "MW"}"#, r#"{"name": "MW"}, {"name": "kW"}"#));
-    site.assert_fails("two", "it has several tables");
 }
 
 #[tokio::test]
