@@ -113,8 +113,9 @@ impl QueryLowering<'_> {
         // The keys of anything but an object are an error. Unlike an OR, the comparison always asks for them.
         let is_other = self.kernel("jsonb_typeof", vec![json.clone()])?.expr.not_eq(lit("object"));
         let keys = self.kernel("verbatim_keys", vec![json.clone().when(is_other, None)])?;
-        let is_there = keys.expr.is_null().eq(json.expr.clone().is_not_null());
-        self.row(is_there.or(lit(base.is_some())), fields)
+        let is_object = keys.expr.is_null();
+        let is_there = if base.is_some() { is_object } else { is_object.eq(json.expr.clone().is_not_null()) };
+        self.row(is_there, fields)
     }
 
     /// A record takes the fields that its object lacks from `base`.

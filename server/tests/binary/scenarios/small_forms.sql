@@ -54,4 +54,6 @@ CREATE TYPE spot AS (x int, y int);
 CREATE TYPE sensor AS (name text, place spot);
 SELECT n, jsonb_populate_record(ROW('a', ROW(1, 2))::sensor, doc), json_populate_record(NULL::sensor, doc::json)
 FROM (VALUES (1, '{"place": {"y": 5}}'::jsonb), (2, '{"place": "(7,8)"}'), (3, '{"place": null}'), (4, '{}')) v (n, doc) ORDER BY n;
+SELECT jsonb_populate_record(ROW('a', ROW(1, 2))::sensor, '{"place": 3}');
+--> error 22023
 SELECT jsonb_path_query('{"a": 1}', '$.a'::jsonpath);
