@@ -62,13 +62,14 @@ impl Ranking {
 
         let mut ranks = Vec::with_capacity(ready.len());
         for partition in partitions {
-            for row in partition.start.max(ready.start)..partition.end.min(ready.end) {
+            let end = partition.end.min(ready.end);
+            for (row, is_new) in has_new_key[..end].iter().enumerate().skip(partition.start.max(ready.start)) {
                 if row == partition.start {
                     self.row_number = 0;
                     self.rank = 0;
                 }
                 self.row_number += 1;
-                if row == partition.start || has_new_key[row] {
+                if row == partition.start || *is_new {
                     self.rank = if self.kind == RankingKind::DenseRank { self.rank + 1 } else { self.row_number };
                 }
                 ranks.push(self.rank);
