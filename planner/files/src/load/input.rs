@@ -342,6 +342,7 @@ fn is_line_protocol(head: &[u8]) -> bool {
     }
 
     let line = String::from_utf8_lossy(line).replace("\\ ", "_").replace("\\,", "_").replace("\\=", "_");
+    let line = line.replace("\\\"", "_");
     let Some((series, fields)) = line.split_once(' ') else { return false };
     let Some((key, value)) = fields.trim_start().split_once('=') else { return false };
     let is_name = |name: &str| !name.is_empty() && !name.contains([' ', ',', '=', '"', '\t', ';', '|']);

@@ -129,6 +129,10 @@ async fn line_protocol_fills_the_tables_of_ingest() {
     site.write("laps", "\u{feff}laps time=61.5 1700000000\r\n");
     site.load("laps");
     assert_eq!(site.sql.one(r#"SELECT "time::field" FROM laps"#).await, "61.5");
+
+    site.write("pipes", r#"pipes 2\"=7 1700000000"#);
+    site.load("pipes");
+    assert_eq!(site.sql.one(r#"SELECT "2""" FROM pipes"#).await, "7");
 }
 
 #[tokio::test]
