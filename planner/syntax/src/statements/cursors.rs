@@ -95,7 +95,7 @@ mod tests {
             Statement::Declare(declare) => (declare.name.clone(), declare.scrolls, declare.holds),
             other => panic!("{sql}: {other:?}"),
         };
-        assert_eq!(declared("DECLARE \"A b\" CURSOR WITHOUT HOLD FOR SELECT 1"), ("A b".to_owned(), false, false));
+        assert_eq!(declared("DECLARE \"A b\" CURSOR WITHOUT HOLD FOR SELECT 1"), ("A b".to_owned(), None, false));
         assert_eq!(declared("declare c scroll cursor with hold for select 1"), ("c".to_owned(), Some(true), true));
         assert_eq!(declared("DECLARE c NO SCROLL CURSOR FOR VALUES (1)"), ("c".to_owned(), Some(false), false));
     }
