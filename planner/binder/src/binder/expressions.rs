@@ -13,7 +13,7 @@ use super::errors::{as_misplaced, foreign_syntax, place_of, place_of_name, synta
 use super::keyword_calls::BARE;
 use super::operators::{not, symbol_of};
 use crate::tree::{BoundExpr, IsTest, SublinkKind};
-use crate::types::{BIT, BoundField};
+use crate::types::{BIT, BoundField, ExprType};
 use crate::{Result, deeper};
 
 impl Binder<'_> {
@@ -48,12 +48,14 @@ impl Binder<'_> {
             Syntax::Cast { kind, expr, data_type, format: None } => self.written_cast(kind, expr, data_type),
             // Before a literal, the keyword does not mean a length of 1.
             Syntax::TypedString(ast::TypedString {
-                data_type: ast::DataType::Bit(None),
+                data_type:
+                    data_type @ (ast::DataType::Bit(None) | ast::DataType::Char(None) | ast::DataType::Character(None)),
                 value,
                 uses_odbc_syntax: _,
             }) => {
                 let text = self.expr(&Syntax::Value(value.clone()))?;
-                self.cast(text, &BoundField::new("", BIT))
+                let unlimited = if matches!(data_type, ast::DataType::Bit(_)) { BIT } else { ExprType::Char };
+                self.cast(text, &BoundField::new("", unlimited))
             }
             Syntax::TypedString(ast::TypedString { data_type, value, uses_odbc_syntax: _ }) => {
                 self.written_cast(&ast::CastKind::Cast, &Syntax::Value(value.clone()), data_type)

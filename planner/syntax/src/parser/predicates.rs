@@ -2,6 +2,7 @@
 
 use sqlparser::ast::{BinaryOperator, Expr, FunctionArguments, Ident, NormalizationForm, Value};
 use sqlparser::keywords::Keyword as K;
+use sqlparser::tokenizer::Token;
 
 use super::expressions::{ExprReach, binary};
 use super::nodes::{enclose, has_aggregate_clause, into_query, new_call, positional_arguments, without_parentheses};
@@ -152,7 +153,13 @@ impl Parser<'_> {
             return Ok(patterns);
         }
 
-        let arguments = match self.array_or_query()? {
+        let patterns = self.array_or_query()?;
+        // Released versions take the next array for more patterns, as the reading with extensions does.
+        if !is_all && *self.token_at(0) == Token::StringConcat {
+            return Err(self.error());
+        }
+
+        let arguments = match patterns {
             query @ Expr::Subquery(_) if !is_all => return Ok(query),
             array if !is_all => return Ok(enclose(array)),
             Expr::Subquery(query) => FunctionArguments::Subquery(query),

@@ -22,3 +22,6 @@ BEGIN NEW.at := NEW.at + '0.6 s'; NEW.amount := NEW.amount / 3; NEW.note := NEW.
 CREATE TRIGGER shift BEFORE INSERT ON events FOR EACH ROW EXECUTE FUNCTION shift();
 INSERT INTO events (at, amount) SELECT '2024-03-01 10:00:00+00'::timestamptz + n * '1 s'::interval, n FROM generate_series(1, 4) n;
 SELECT at, amount, note FROM events ORDER BY at;
+
+-- Nor does the keyword before a literal mean a length of 1.
+SELECT char 'abc', character 'de', 'fg'::char;
