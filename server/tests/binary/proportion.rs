@@ -6,8 +6,7 @@ use crate::common::{ServerNode, SqlClient};
 const TABLES: &str = "CREATE TABLE m (time int NOT NULL, device int, v int);
     SELECT create_hypertable('m', 'time', chunk_time_interval => 100);
     ALTER TABLE m SET (timescaledb.compress, timescaledb.compress_segmentby = 'device');
-    INSERT INTO m SELECT t, d, t * 20 + d FROM generate_series(0, 3999) t, generate_series(0, 19) d;
-    CREATE TABLE alarms AS SELECT 3990 + d / 2 AS time, d AS device FROM generate_series(0, 19) d";
+    INSERT INTO m SELECT t, d, t * 20 + d FROM generate_series(0, 3999) t, generate_series(0, 19) d";
 const CHUNK_COUNT: u64 = 40;
 const ROW_COUNT: u64 = 80_000;
 
@@ -30,8 +29,8 @@ async fn queries_with_short_answers_read_little() {
     }
 
     for query in [
-        "SELECT r.v FROM alarms a, LATERAL \
-         (SELECT v FROM m WHERE device = a.device AND time <= a.time ORDER BY time DESC LIMIT 1) r",
+        "SELECT r.v FROM m a, LATERAL \
+         (SELECT v FROM m WHERE device = a.device AND time <= a.time ORDER BY time DESC LIMIT 1) r WHERE a.time >= 3990",
         "SELECT EXISTS (SELECT FROM m a JOIN m b ON a.v = b.v)",
     ] {
         let plan = analyze(&sql, query).await;
