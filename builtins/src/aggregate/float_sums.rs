@@ -1,5 +1,5 @@
-//! DataFusion's sums and averages of floats, with SQL's NaN where infinities cancel, and PostgreSQL's error where finite
-//! values overflow. A state is checked before it leaves, so one that is not finite stands for such a value.
+//! DataFusion's sums and averages of floats, with SQL's NaN where infinities cancel, and PostgreSQL's error where
+//! finite values overflow. A state is checked before it leaves, so one that is not finite stands for such a value.
 
 use arrow::array::{Array, ArrayRef, AsArray, BooleanArray};
 use arrow::datatypes::Float64Type;

@@ -1,5 +1,6 @@
 //! The rules by which a routine's text is read. The catalog stores a body as its author wrote it, so the body keeps its
-//! meaning only under the rules of its time. The choice belongs to the thread, since the parsers of all statements need it.
+//! meaning only under the rules of its time. The choice belongs to the thread, since the parsers of all statements need
+//! it.
 
 use std::cell::Cell;
 

@@ -1,6 +1,6 @@
 //! From a text to a [`statement::Statement`]. `parts` and `statement` define the syntax tree. `parse` tells the
-//! statements apart, and `routines` and `statements` have a parser for each family. `parser` has the grammar of queries,
-//! expressions and writes, which become sqlparser's trees. This crate knows no catalog and no plan.
+//! statements apart, and `routines` and `statements` have a parser for each family. `parser` has the grammar of
+//! queries, expressions and writes, which become sqlparser's trees. This crate knows no catalog and no plan.
 //!
 //! Modules in order; each uses only those above it.
 

@@ -18,7 +18,8 @@ impl KeptFlags {
         self.0.extend(value.map(|value| (name.to_owned(), value.to_string())));
     }
 
-    /// The flags of an earlier load that these lack, as a shell spells them. Another file may have other values for them.
+    /// The flags of an earlier load that these lack, as a shell spells them. Another file may have other values for
+    /// them.
     pub(super) fn find_lacking(&self, earlier: &Self, is_same_file: bool) -> Vec<String> {
         let mut expected: Vec<(&str, &str)> =
             earlier.0.iter().map(|(name, value)| (name.as_str(), value.as_str())).collect();

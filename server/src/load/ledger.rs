@@ -146,8 +146,8 @@ impl Ledger {
         Ok(histories)
     }
 
-    /// The name and the flags of an earlier load that this run lacks. That load is the last one of this file, or else of
-    /// the table. Pipes share their name, and a file that is loaded `again` may correct a flag.
+    /// The name and the flags of an earlier load that this run lacks. That load is the last one of this file, or else
+    /// of the table. Pipes share their name, and a file that is loaded `again` may correct a flag.
     pub(super) fn find_lacking_flags(&self, input: &InputFile, again: bool) -> Option<(&str, Vec<String>)> {
         let is_restored = self.entries.iter().all(|entry| entry.origin != EntryOrigin::Own);
         let origin = if is_restored { EntryOrigin::Namesake } else { EntryOrigin::Own };

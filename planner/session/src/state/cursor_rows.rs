@@ -16,7 +16,8 @@ use tokio_util::sync::{CancellationToken, DropGuard};
 
 /// Memory of a column's array besides its values. It counts where a query gives one row at a time.
 const ARRAY_OVERHEAD_BYTES: usize = 200;
-/// Most bytes that a cursor keeps to go back although it has no SCROLL. Programs read whole tables through such cursors.
+/// Most bytes that a cursor keeps to go back although it has no SCROLL. Programs read whole tables through such
+/// cursors.
 const UNDECLARED_SCROLL_BYTES_MAX: usize = 1 << 20;
 
 pub(crate) struct CursorRows {

@@ -39,6 +39,8 @@ impl Parser<'_> {
                     self.bare_call()?
                 }
             }
+            // A type may have this name.
+            K::CURRENT_SCHEMA if is_string(self.token_at(1)) => return Ok(None),
             // The binder knows these three.
             K::DEFAULT | K::CURRENT_ROLE | K::CURRENT_SCHEMA if !has_list => Expr::Identifier(self.label()?),
             _ if has_list => return self.keyword_call(word),

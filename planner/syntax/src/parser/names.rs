@@ -97,7 +97,8 @@ impl Parser<'_> {
             || matches!(keyword, K::UNION | K::INTERSECT | K::EXCEPT | K::JOIN | K::ON | K::USING | K::AS)
             || matches!(keyword, K::AND | K::OR | K::IN | K::WHEN | K::THEN | K::ELSE | K::DISTINCT);
         let begins_keys = matches!(keyword, K::ORDER | K::GROUP) && self.keyword_at(1) == K::BY;
-        (begins_keys || begins_clause && self.begins_operand(1)) && !self.may_be_earlier()
+        let is_call = keyword == K::JOIN && self.is_strict && self.opens_at(1);
+        (begins_keys || begins_clause && self.begins_operand(1)) && !is_call && !self.may_be_earlier()
     }
 
     pub(super) fn ends_item(&self, ahead: usize) -> bool {

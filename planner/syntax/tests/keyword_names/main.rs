@@ -49,7 +49,7 @@ fn sweep(words: &[String]) {
 fn parsed(statement: &str, name: &str) -> String {
     let tree = format!("{:?}", parse(&statement.replace('@', name)));
     // The parser may put a name into quotes, which changes nothing for one in lower case.
-    tree.replace("Some('\"')", "None")
+    tree.replace("Some('\"')", "None").replace(&format!("\\\"{name}\\\""), name)
 }
 
 /// The words that PostgreSQL does not allow in a place, by the categories of `pg_get_keywords()`.
