@@ -8,6 +8,7 @@ use sqlparser::keywords::Keyword as K;
 use sqlparser::tokenizer::{Token, Word};
 
 use super::expressions::ExprReach;
+use super::names::is_string;
 use super::nodes::{has_aggregate_clause, new_call, new_cast, positional_arguments};
 use super::operators::Precedence;
 use super::{Parsed, Parser};
