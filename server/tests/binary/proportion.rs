@@ -14,7 +14,9 @@ const ROW_COUNT: u64 = 80_000;
 async fn queries_with_short_answers_read_little() {
     let node = ServerNode::start_with(&["--shards=1"]);
     let sql = node.connect().await;
-    sql.run(TABLES).await;
+    for statement in TABLES.split(';') {
+        sql.run(statement).await;
+    }
     sql.run("SELECT compress_chunk(c) FROM show_chunks('m') c").await;
     sql.run("ANALYZE").await;
 
