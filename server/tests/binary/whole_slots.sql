@@ -26,7 +26,7 @@ SELECT sum(s), sum(m), sum(k) FROM (SELECT sum(v) OVER (PARTITION BY device) AS 
 SELECT sum(n) FROM (SELECT count(*) OVER (PARTITION BY device ORDER BY time RANGE interval '2 hours' PRECEDING) AS n FROM r) t -- window
 SELECT device, round(max(m)::numeric, 6), round(sum(d)::numeric, 6) FROM (SELECT device, avg(f) OVER w AS m, covar_pop(f, v) OVER w AS d FROM r WINDOW w AS (PARTITION BY device ORDER BY time ROWS BETWEEN 2 PRECEDING AND 1 FOLLOWING)) t GROUP BY 1 -- window
 SELECT sum(x * v), sum(y * v) FROM (SELECT v, lag(v) OVER (PARTITION BY device ORDER BY time) AS x, lag(v) OVER (PARTITION BY device ORDER BY time DESC) AS y FROM r) t
-SELECT sum(n) FROM (SELECT count(*) FILTER (WHERE v > 5) OVER (PARTITION BY device ORDER BY time) AS n FROM r) t -- !window
+SELECT sum(n) FROM (SELECT count(*) FILTER (WHERE v > 5) OVER (PARTITION BY device ORDER BY time) AS n FROM r) t -- window
 SELECT sum(x) FROM (SELECT lag(v) OVER (PARTITION BY device ORDER BY time) AS x FROM r WHERE device = 3) t
 SELECT sum(d) FROM (SELECT s - lag(s) OVER (PARTITION BY device ORDER BY hour) AS d FROM (SELECT device, date_trunc('hour', time) AS hour, sum(v) AS s FROM r GROUP BY 1, 2) g) t WHERE d > 0 -- window
 SELECT sum(n * v) FROM (SELECT v, rank() OVER (PARTITION BY state ORDER BY time) AS n FROM r) t -- !window
