@@ -34,12 +34,13 @@ const TIMER_HOPS_MAX: u32 = 4;
 const FLAGS: [&str; 2] = ["--set=data.event_loop=portable", "--set=cluster.dead_after=60s"];
 
 #[test]
+#[ignore = "second suite: the nodes must come to rest, so it needs idle cores"]
 fn everyday_requests_stay_within_their_round_trips() {
     check_limits(4, 0);
 }
 
 #[test]
-#[ignore = "second suite: creates two thousand chunks"]
+#[ignore = "second suite: needs idle cores, and creates two thousand chunks"]
 fn round_trips_do_not_grow_with_the_chunks() {
     check_limits(512, 1);
 }

@@ -52,13 +52,20 @@ async fn three_nodes_with_compressed_chunks() {
 #[tokio::test]
 #[ignore = "second suite: a long run"]
 async fn three_nodes_that_shuffle_every_row() {
-    let mut cluster = ServerCluster::start_shuffling(&[]).await;
     // That one expects a LIMIT without ORDER BY to take the rows of a join in the order of their table.
-    let in_any_order = scenarios().into_iter().filter(|scenario| scenario.name != "lazy_evaluation");
-    let differences = run_each(in_any_order, cluster.access[0].sql_port(), false).await;
-    assert!(differences.is_empty(), "{}", differences.join("\n"));
-    cluster.assert_no_shuffle_failed();
-    cluster.assert_no_panic();
+    let mut in_any_order = scenarios();
+    in_any_order.retain(|scenario| scenario.name != "lazy_evaluation");
+
+    let mut clusters = Vec::new();
+    for _ in 0..server_count(&in_any_order) {
+        clusters.push(ServerCluster::start_shuffling(&[]).await);
+    }
+    run_on_all(in_any_order, &clusters, |cluster| cluster.access[0].sql_port(), false).await;
+
+    for mut cluster in clusters {
+        cluster.assert_no_shuffle_failed();
+        cluster.assert_no_panic();
+    }
 }
 
 #[tokio::test]
@@ -130,16 +137,28 @@ async fn run_shared<Server>(
     port_of: fn(&Server) -> u16,
     compresses: bool,
 ) -> Vec<Server> {
-    let core_count = std::thread::available_parallelism().map_or(1, usize::from);
-    let servers: Vec<Server> = (0..core_count.min(SERVERS_MAX).min(scenarios.len())).map(|_| start()).collect();
+    let servers: Vec<Server> = (0..server_count(&scenarios)).map(|_| start()).collect();
+    run_on_all(scenarios, &servers, port_of, compresses).await;
+    servers
+}
 
+fn server_count(scenarios: &[Scenario]) -> usize {
+    let core_count = std::thread::available_parallelism().map_or(1, usize::from);
+    core_count.min(SERVERS_MAX).min(scenarios.len())
+}
+
+async fn run_on_all<Server>(
+    scenarios: Vec<Scenario>,
+    servers: &[Server],
+    port_of: fn(&Server) -> u16,
+    compresses: bool,
+) {
     let waiting = RefCell::new(scenarios.into_iter());
     let take_next = || waiting.borrow_mut().next();
     let runs = servers.iter().map(|server| run_each(std::iter::from_fn(take_next), port_of(server), compresses));
 
     let differences = join_all(runs).await.concat();
     assert!(differences.is_empty(), "{}", differences.join("\n"));
-    servers
 }
 
 /// Returns the statements with a wrong answer.
