@@ -5,6 +5,7 @@
 pub(crate) mod averages;
 pub mod decimal_sums;
 mod frame_queue;
+mod moments;
 pub mod deviations;
 mod pairs;
 pub(crate) mod numeric_sums;

@@ -4,23 +4,17 @@
 //! method of Youngs and Cramer ("Some results relevant to choice of sum and sum-of-product algorithms", 1971). With
 //! plain sums of squares, the digits that matter would be lost.
 
-use std::collections::BTreeSet;
-use std::mem::size_of_val;
 use std::sync::Arc;
 
-use arrow::array::{Array, ArrayRef, AsArray, BooleanArray, Float64Array};
-use arrow::datatypes::{DataType, Field, FieldRef, Float64Type};
-use datafusion::common::{Result, ScalarValue, internal_err};
-use datafusion::logical_expr::function::{AccumulatorArgs, StateFieldsArgs};
-use datafusion::logical_expr::utils::{AggregateOrderSensitivity, format_state_name};
-use datafusion::logical_expr::{
-    Accumulator, AggregateUDF, AggregateUDFImpl, EmitTo, GroupsAccumulator, ReversedUDAF, Signature, Volatility,
-};
+use arrow::array::{ArrayRef, Float64Array};
+use datafusion::common::Result;
+use datafusion::logical_expr::AggregateUDF;
 use meridian_types::nan::CanonicalNan;
 use meridian_types::sqlstate::NUMERIC_VALUE_OUT_OF_RANGE;
 
-use super::frame_queue::{FrameQueue, FrameSummary, LANES};
-use crate::failures::{function_error, no_such_function};
+use super::frame_queue::{FrameSummary, LANES};
+use super::moments::{MomentStatistic, Moments, aggregate_of, doubles_of};
+use crate::failures::function_error;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub(crate) struct DeviationKind {
@@ -42,6 +36,16 @@ impl DeviationKind {
         Self::ALL.into_iter().find(|kind| kind.name() == name)
     }
 
+    pub(crate) fn of(self, moments: VarianceMoments) -> Option<f64> {
+        let divisor = moments.count - f64::from(u8::from(self.is_sample));
+        let variance = (divisor > 0.0).then(|| moments.squares / divisor)?;
+        Some(if self.is_deviation { variance.sqrt() } else { variance }.with_one_nan())
+    }
+}
+
+impl MomentStatistic for DeviationKind {
+    type State = VarianceMoments;
+
     fn name(self) -> &'static str {
         match (self.is_sample, self.is_deviation) {
             (false, false) => "var_pop",
@@ -51,25 +55,13 @@ impl DeviationKind {
         }
     }
 
-    pub(crate) fn of(self, moments: VarianceMoments) -> Option<f64> {
-        let divisor = moments.count - f64::from(u8::from(self.is_sample));
-        let variance = (divisor > 0.0).then(|| moments.squares / divisor)?;
-        Some(if self.is_deviation { variance.sqrt() } else { variance }.with_one_nan())
+    fn compute_column(self, states: &[VarianceMoments]) -> ArrayRef {
+        Arc::new(states.iter().map(|moments| self.of(*moments)).collect::<Float64Array>())
     }
 }
 
-#[derive(Debug, PartialEq, Eq, Hash)]
-struct Deviation {
-    kind: DeviationKind,
-    signature: Signature,
-}
-
 pub(crate) fn functions() -> Vec<Arc<AggregateUDF>> {
-    let function = |kind| {
-        let signature = Signature::user_defined(Volatility::Immutable);
-        Arc::new(AggregateUDF::from(Deviation { kind, signature }))
-    };
-    DeviationKind::ALL.into_iter().map(function).collect()
+    DeviationKind::ALL.into_iter().map(aggregate_of).collect()
 }
 
 /// The state of the calculation after some values.
@@ -170,244 +162,29 @@ impl FrameSummary for VarianceMoments {
     }
 }
 
+impl Moments for VarianceMoments {
+    const ARGUMENT_COUNT: usize = 1;
+    const PART_NAMES: &'static [&'static str] = &["count", "sum", "squares"];
+
+    fn part(&self, at: usize) -> f64 {
+        [self.count, self.sum, self.squares][at]
+    }
+
+    fn of_parts(part: impl Fn(usize) -> f64) -> Self {
+        Self { count: part(0), sum: part(1), squares: part(2) }
+    }
+
+    fn value_of(argument: impl Fn(usize) -> f64) -> f64 {
+        argument(0)
+    }
+
+    fn values_of(arguments: &[ArrayRef]) -> impl Iterator<Item = Option<f64>> {
+        doubles_of(&arguments[0]).iter()
+    }
+}
+
 pub(super) fn overflow() -> datafusion::common::DataFusionError {
     function_error(NUMERIC_VALUE_OUT_OF_RANGE, "value out of range: overflow")
-}
-
-impl AggregateUDFImpl for Deviation {
-    fn name(&self) -> &str {
-        self.kind.name()
-    }
-
-    fn signature(&self) -> &Signature {
-        &self.signature
-    }
-
-    fn coerce_types(&self, types: &[DataType]) -> Result<Vec<DataType>> {
-        if let [argument] = types
-            && (argument.is_numeric() || argument.is_null())
-        {
-            return Ok(vec![DataType::Float64]);
-        }
-        Err(no_such_function(self.name(), types))
-    }
-
-    fn return_type(&self, _types: &[DataType]) -> Result<DataType> {
-        Ok(DataType::Float64)
-    }
-
-    fn state_fields(&self, args: StateFieldsArgs) -> Result<Vec<FieldRef>> {
-        if args.is_distinct {
-            let list = DataType::new_list(DataType::Float64, true);
-            return Ok(vec![Arc::new(Field::new(format_state_name(args.name, "distinct"), list, true))]);
-        }
-        let field = |name| Arc::new(Field::new(format_state_name(args.name, name), DataType::Float64, true));
-        Ok(["count", "sum", "squares"].into_iter().map(field).collect())
-    }
-
-    fn accumulator(&self, args: AccumulatorArgs) -> Result<Box<dyn Accumulator>> {
-        Ok(if args.is_distinct {
-            Box::new(DistinctDeviation { kind: self.kind, values: BTreeSet::new() })
-        } else {
-            Box::new(DeviationAccumulator { kind: self.kind, moments: VarianceMoments::default() })
-        })
-    }
-
-    fn create_sliding_accumulator(&self, _args: AccumulatorArgs) -> Result<Box<dyn Accumulator>> {
-        Ok(Box::new(SlidingDeviation { kind: self.kind, values: FrameQueue::new() }))
-    }
-
-    fn groups_accumulator_supported(&self, args: AccumulatorArgs) -> bool {
-        !args.is_distinct
-    }
-
-    fn create_groups_accumulator(&self, _args: AccumulatorArgs) -> Result<Box<dyn GroupsAccumulator>> {
-        Ok(Box::new(GroupedDeviations { kind: self.kind, moments: Vec::new() }))
-    }
-
-    fn reverse_expr(&self) -> ReversedUDAF {
-        ReversedUDAF::Identical
-    }
-
-    fn order_sensitivity(&self) -> AggregateOrderSensitivity {
-        AggregateOrderSensitivity::Insensitive
-    }
-}
-
-fn numbers(column: &ArrayRef) -> &Float64Array {
-    column.as_primitive::<Float64Type>()
-}
-
-/// The moments of each row of a state.
-fn moments_of(states: &[ArrayRef]) -> Result<impl Iterator<Item = VarianceMoments> + '_> {
-    let [counts, sums, squares] = states else { return internal_err!("a deviation has three states") };
-    let (counts, sums, squares) = (numbers(counts).values(), numbers(sums).values(), numbers(squares).values());
-    let moments = counts.iter().zip(sums.iter()).zip(squares.iter());
-    Ok(moments.map(|((count, sum), squares)| VarianceMoments { count: *count, sum: *sum, squares: *squares }))
-}
-
-/// The accumulator for all rows.
-#[derive(Debug)]
-struct DeviationAccumulator {
-    kind: DeviationKind,
-    moments: VarianceMoments,
-}
-
-impl Accumulator for DeviationAccumulator {
-    fn update_batch(&mut self, values: &[ArrayRef]) -> Result<()> {
-        numbers(&values[0]).iter().flatten().try_for_each(|value| self.moments.add(value))
-    }
-
-    fn merge_batch(&mut self, states: &[ArrayRef]) -> Result<()> {
-        moments_of(states)?.try_for_each(|moments| self.moments.merge(moments))
-    }
-
-    fn state(&mut self) -> Result<Vec<ScalarValue>> {
-        let VarianceMoments { count, sum, squares } = self.moments;
-        Ok([count, sum, squares].map(|value| ScalarValue::Float64(Some(value))).into())
-    }
-
-    fn evaluate(&mut self) -> Result<ScalarValue> {
-        Ok(ScalarValue::Float64(self.kind.of(self.moments)))
-    }
-
-    fn size(&self) -> usize {
-        size_of_val(self)
-    }
-}
-
-/// The accumulator for the frame of a window.
-#[derive(Debug)]
-struct SlidingDeviation {
-    kind: DeviationKind,
-    values: FrameQueue<VarianceMoments>,
-}
-
-impl Accumulator for SlidingDeviation {
-    fn update_batch(&mut self, values: &[ArrayRef]) -> Result<()> {
-        self.values.push(numbers(&values[0]).iter().flatten());
-        Ok(())
-    }
-
-    fn retract_batch(&mut self, values: &[ArrayRef]) -> Result<()> {
-        self.values.pop(values[0].len() - values[0].null_count())
-    }
-
-    fn supports_retract_batch(&self) -> bool {
-        true
-    }
-
-    fn merge_batch(&mut self, _states: &[ArrayRef]) -> Result<()> {
-        internal_err!("a window has no partial states")
-    }
-
-    fn state(&mut self) -> Result<Vec<ScalarValue>> {
-        internal_err!("a window has no partial states")
-    }
-
-    fn evaluate(&mut self) -> Result<ScalarValue> {
-        Ok(ScalarValue::Float64(self.kind.of(self.values.summarize()?)))
-    }
-
-    fn size(&self) -> usize {
-        size_of_val(self) + self.values.heap_bytes()
-    }
-}
-
-/// The accumulator for distinct values. Its state is a list of them.
-#[derive(Debug)]
-struct DistinctDeviation {
-    kind: DeviationKind,
-    /// Bit patterns of the values.
-    values: BTreeSet<u64>,
-}
-
-impl Accumulator for DistinctDeviation {
-    fn update_batch(&mut self, values: &[ArrayRef]) -> Result<()> {
-        self.values.extend(numbers(&values[0]).iter().flatten().map(f64::to_bits));
-        Ok(())
-    }
-
-    fn merge_batch(&mut self, states: &[ArrayRef]) -> Result<()> {
-        let [lists] = states else { return internal_err!("distinct values have one state") };
-        lists.as_list::<i32>().iter().flatten().try_for_each(|values| self.update_batch(&[values]))
-    }
-
-    fn state(&mut self) -> Result<Vec<ScalarValue>> {
-        let values: Vec<_> = self.values.iter().map(|bits| ScalarValue::from(f64::from_bits(*bits))).collect();
-        Ok(vec![ScalarValue::List(ScalarValue::new_list(&values, &DataType::Float64, true))])
-    }
-
-    fn evaluate(&mut self) -> Result<ScalarValue> {
-        let mut moments = VarianceMoments::default();
-        self.values.iter().try_for_each(|bits| moments.add(f64::from_bits(*bits)))?;
-        Ok(ScalarValue::Float64(self.kind.of(moments)))
-    }
-
-    fn size(&self) -> usize {
-        size_of_val(self) + self.values.len() * size_of::<u64>() * 2
-    }
-}
-
-/// The accumulator for groups.
-struct GroupedDeviations {
-    kind: DeviationKind,
-    moments: Vec<VarianceMoments>,
-}
-
-impl GroupsAccumulator for GroupedDeviations {
-    fn update_batch(
-        &mut self,
-        values: &[ArrayRef],
-        group_indices: &[usize],
-        filter: Option<&BooleanArray>,
-        total_num_groups: usize,
-    ) -> Result<()> {
-        self.moments.resize(total_num_groups, VarianceMoments::default());
-        let is_wanted = |row: usize| filter.is_none_or(|filter| filter.is_valid(row) && filter.value(row));
-        for (row, (value, group)) in numbers(&values[0]).iter().zip(group_indices).enumerate() {
-            if let Some(value) = value.filter(|_| is_wanted(row)) {
-                self.moments[*group].add(value)?;
-            }
-        }
-        Ok(())
-    }
-
-    fn merge_batch(&mut self, states: &[ArrayRef], group_indices: &[usize], total_num_groups: usize) -> Result<()> {
-        self.moments.resize(total_num_groups, VarianceMoments::default());
-        let mut rows = moments_of(states)?.zip(group_indices);
-        rows.try_for_each(|(moments, group)| self.moments[*group].merge(moments))
-    }
-
-    fn evaluate(&mut self, emit_to: EmitTo) -> Result<ArrayRef> {
-        let moments = emit_to.take_needed(&mut self.moments);
-        Ok(Arc::new(moments.into_iter().map(|moments| self.kind.of(moments)).collect::<Float64Array>()))
-    }
-
-    fn state(&mut self, emit_to: EmitTo) -> Result<Vec<ArrayRef>> {
-        Ok(columns_of(&emit_to.take_needed(&mut self.moments)))
-    }
-
-    fn convert_to_state(&self, values: &[ArrayRef], filter: Option<&BooleanArray>) -> Result<Vec<ArrayRef>> {
-        let one = |(row, value): (usize, Option<f64>)| {
-            let mut moments = VarianceMoments::default();
-            let is_wanted = filter.is_none_or(|filter| filter.is_valid(row) && filter.value(row));
-            value.filter(|_| is_wanted).map_or(Ok(()), |value| moments.add(value)).map(|()| moments)
-        };
-        let moments = numbers(&values[0]).iter().enumerate().map(one).collect::<Result<Vec<_>>>()?;
-        Ok(columns_of(&moments))
-    }
-
-    fn size(&self) -> usize {
-        self.moments.capacity() * size_of::<VarianceMoments>()
-    }
-}
-
-fn columns_of(moments: &[VarianceMoments]) -> Vec<ArrayRef> {
-    let column = |part: fn(&VarianceMoments) -> f64| -> ArrayRef {
-        Arc::new(Float64Array::from_iter_values(moments.iter().map(part)))
-    };
-    vec![column(|moments| moments.count), column(|moments| moments.sum), column(|moments| moments.squares)]
 }
 
 #[cfg(test)]

@@ -3,8 +3,11 @@
 //! else is left to DataFusion.
 
 use std::cmp::Ordering;
+use std::sync::Arc;
 
-use arrow::datatypes::{ArrowPrimitiveType, DataType, FieldRef, Float32Type, Float64Type};
+use arrow::array::{ArrayRef, AsArray, DynComparator, make_comparator};
+use arrow::compute::SortOptions;
+use arrow::datatypes::{ArrowPrimitiveType, DataType, FieldRef, Float32Type, Float64Type, IntervalUnit};
 use datafusion::common::{Result, ScalarValue};
 use datafusion::functions_aggregate::min_max;
 use datafusion::logical_expr::function::AccumulatorArgs;
@@ -16,6 +19,8 @@ use datafusion_functions_aggregate_common::aggregate::groups_accumulator::prim_o
 use meridian_types::SqlType;
 
 use super::interval_extremes::IntervalExtreme;
+use crate::number::numerics::{UNLIMITED, keys};
+use crate::time::times::interval_keys;
 
 #[derive(Debug, Default, PartialEq, Eq, Hash)]
 pub(crate) struct MaxAggregate(min_max::Max);
@@ -28,6 +33,27 @@ fn compare<F: PartialOrd>(a: F, b: F) -> Ordering {
     // Only NaN cannot be compared with itself.
     let is_nan = |value: &F| value.partial_cmp(value).is_none();
     a.partial_cmp(&b).unwrap_or_else(|| is_nan(&a).cmp(&is_nan(&b)))
+}
+
+/// Compares two rows, which must not be NULL, so that the more extreme one is less. Equal values tie however they are
+/// written, as `1.0` and `1.00` do.
+pub(super) fn rank_rows(values: &ArrayRef, is_greatest: bool) -> Result<DynComparator> {
+    let ranks = match values.data_type() {
+        DataType::Float32 => return Ok(rank_floats::<Float32Type>(values, is_greatest)),
+        DataType::Float64 => return Ok(rank_floats::<Float64Type>(values, is_greatest)),
+        DataType::Interval(IntervalUnit::MonthDayNano) => interval_keys(values)?,
+        &UNLIMITED => keys(values)?,
+        _ => Arc::clone(values),
+    };
+    Ok(make_comparator(&ranks, &ranks, SortOptions { descending: is_greatest, nulls_first: false })?)
+}
+
+fn rank_floats<T: ArrowPrimitiveType>(values: &ArrayRef, is_greatest: bool) -> DynComparator {
+    let floats = values.as_primitive::<T>().values().clone();
+    Box::new(move |one: usize, other: usize| {
+        let order = compare(floats[one], floats[other]);
+        if is_greatest { order.reverse() } else { order }
+    })
 }
 
 /// An accumulator that replaces its value by each one that compares as `wanted`. Groups begin with `start`.
@@ -141,9 +167,7 @@ delegate!(MinAggregate, least_of_floats, Ordering::Less);
 
 #[cfg(test)]
 mod tests {
-    use std::sync::Arc;
-
-    use arrow::array::{ArrayRef, AsArray, Float64Array};
+    use arrow::array::Float64Array;
     use datafusion::logical_expr::EmitTo;
 
     use super::*;

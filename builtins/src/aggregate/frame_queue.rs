@@ -14,7 +14,7 @@ pub(crate) const LANES: usize = 8;
 /// The state of an aggregate of doubles. The default is that of no value.
 pub(crate) trait FrameSummary: Copy + Debug + Default {
     /// The arguments of one row.
-    type Value: Copy + Debug;
+    type Value: Copy + Debug + Send + Sync;
 
     fn add(&mut self, value: Self::Value) -> Result<()>;
 

@@ -5,19 +5,22 @@ use std::ops::Range;
 use std::sync::Arc;
 
 use arrow::array::{
-    Array, ArrayRef, AsArray, BooleanArray, Decimal128Array, Float64Array, Int64Array, UInt64Array, make_comparator,
+    Array, ArrayRef, AsArray, BooleanArray, Decimal128Array, Float64Array, Int64Array, UInt64Array,
 };
 use arrow::buffer::NullBuffer;
-use arrow::compute::{SortOptions, filter, take};
+use arrow::compute::{filter, take};
 use arrow::datatypes::{DECIMAL128_MAX_PRECISION, DataType, Decimal128Type, Float64Type, Int64Type};
 use datafusion::common::Result;
 
 use super::averages::averages;
 use super::deviations::{DeviationKind, VarianceMoments};
+use super::extremes::rank_rows;
 use super::frame_queue::{FrameQueue, FrameSummary, LANES, SHORT_FRAME_ROWS};
+use super::moments::MomentStatistic;
 use super::moving::FloatTotal;
 use super::pairs::{PairMoments, PairStatistic};
 use super::wide_sums::wide_type;
+use crate::number::numerics::UNLIMITED;
 
 type Frame = Range<usize>;
 
@@ -53,7 +56,7 @@ impl FramedAggregate {
 
         let [argument] = arguments else { return None };
         let is_narrow = wide_type(argument).is_none();
-        let is_ordered = argument.is_primitive() && !matches!(argument, DataType::Interval(_));
+        let is_ordered = argument.is_primitive() || *argument == UNLIMITED;
         let kernel = match (name, argument) {
             ("count", _) => FramedKernel::Count,
             ("sum", DataType::Int64) => FramedKernel::IntegerSum,
@@ -193,7 +196,7 @@ fn span_of_lanes(frames: &[Frame]) -> Option<Range<usize>> {
 }
 
 fn find_extremes(values: &ArrayRef, frames: &[Frame], is_greatest: bool) -> Result<ArrayRef> {
-    let compare = make_comparator(values, values, SortOptions { descending: is_greatest, nulls_first: false })?;
+    let compare = rank_rows(values, is_greatest)?;
     let mut extremes = UInt64Array::builder(frames.len());
     // The rows of the frame that no later row beats. So the first of them is the extreme.
     let mut candidates: VecDeque<usize> = VecDeque::new();

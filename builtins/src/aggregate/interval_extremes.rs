@@ -1,8 +1,9 @@
 //! `max` and `min` of intervals by their length. DataFusion compares field by field, and takes `1 day` for more than
-//! `30 hours`.
+//! `30 hours`. Of equally long intervals the last one counts, as in PostgreSQL.
 
 use std::cmp::Ordering;
 use std::collections::VecDeque;
+use std::ops::Range;
 
 use arrow::array::{ArrayRef, AsArray};
 use arrow::datatypes::{IntervalMonthDayNano, IntervalMonthDayNanoType};
@@ -16,38 +17,40 @@ pub(super) struct IntervalExtreme {
     wanted: Ordering,
     /// Whether values leave again, as in a moving window.
     slides: bool,
-    /// Values that no later one beats, in their order of arrival. The first is the extreme.
-    candidates: VecDeque<IntervalMonthDayNano>,
+    /// Values that beat all later ones, with their positions, in their order of arrival. The first is the extreme.
+    candidates: VecDeque<(usize, IntervalMonthDayNano)>,
+    /// The positions of the rows that have not left.
+    rows: Range<usize>,
 }
 
 impl IntervalExtreme {
     pub(super) fn new(wanted: Ordering, slides: bool) -> Self {
-        Self { wanted, slides, candidates: VecDeque::new() }
+        Self { wanted, slides, candidates: VecDeque::new(), rows: 0..0 }
     }
 }
 
 impl Accumulator for IntervalExtreme {
     fn update_batch(&mut self, values: &[ArrayRef]) -> Result<()> {
-        for value in values[0].as_primitive::<IntervalMonthDayNanoType>().iter().flatten() {
-            while self
-                .candidates
-                .back()
-                .is_some_and(|last| interval_key(value).cmp(&interval_key(*last)) == self.wanted)
-            {
+        let wanted = self.wanted;
+        for (position, value) in (self.rows.end..).zip(values[0].as_primitive::<IntervalMonthDayNanoType>().iter()) {
+            let Some(value) = value else { continue };
+            let key = interval_key(value);
+            while self.candidates.back().is_some_and(|(_, last)| interval_key(*last).cmp(&key) != wanted) {
                 self.candidates.pop_back();
             }
             if self.slides || self.candidates.is_empty() {
-                self.candidates.push_back(value);
+                self.candidates.push_back((position, value));
             }
         }
+
+        self.rows.end += values[0].len();
         Ok(())
     }
 
     fn retract_batch(&mut self, values: &[ArrayRef]) -> Result<()> {
-        for value in values[0].as_primitive::<IntervalMonthDayNanoType>().iter().flatten() {
-            if self.candidates.front() == Some(&value) {
-                self.candidates.pop_front();
-            }
+        self.rows.start += values[0].len();
+        while self.candidates.front().is_some_and(|(position, _)| *position < self.rows.start) {
+            self.candidates.pop_front();
         }
         Ok(())
     }
@@ -65,10 +68,10 @@ impl Accumulator for IntervalExtreme {
     }
 
     fn evaluate(&mut self) -> Result<ScalarValue> {
-        Ok(ScalarValue::IntervalMonthDayNano(self.candidates.front().copied()))
+        Ok(ScalarValue::IntervalMonthDayNano(self.candidates.front().map(|(_, value)| *value)))
     }
 
     fn size(&self) -> usize {
-        size_of::<Self>() + self.candidates.capacity() * size_of::<IntervalMonthDayNano>()
+        size_of::<Self>() + self.candidates.capacity() * size_of::<(usize, IntervalMonthDayNano)>()
     }
 }

@@ -3,22 +3,16 @@
 //! The state is that of [`super::deviations`] for both values, and the sum of the products of their distances from the
 //! means. It has sums in place of means, so a whole number that never changes has no variance after any merge.
 
-use std::collections::BTreeSet;
 use std::sync::Arc;
 
-use arrow::array::{Array, ArrayRef, AsArray, BooleanArray, Float64Array, Int64Array};
-use arrow::datatypes::{DataType, Field, FieldRef, Float64Type};
-use datafusion::common::{Result, ScalarValue, internal_err};
-use datafusion::logical_expr::function::{AccumulatorArgs, StateFieldsArgs};
-use datafusion::logical_expr::utils::{AggregateOrderSensitivity, format_state_name};
-use datafusion::logical_expr::{
-    Accumulator, AggregateUDF, AggregateUDFImpl, EmitTo, GroupsAccumulator, Signature, Volatility,
-};
+use arrow::array::{ArrayRef, Float64Array, Int64Array};
+use datafusion::common::Result;
+use datafusion::logical_expr::AggregateUDF;
 use meridian_types::nan::CanonicalNan;
 
 use super::deviations::overflow;
 use super::frame_queue::{FrameSummary, LANES};
-use crate::failures::no_such_function;
+use super::moments::{MomentStatistic, Moments, aggregate_of, doubles_of};
 
 const STATISTICS: [(&str, PairStatistic); 12] = [
     ("corr", PairStatistic::Correlation),
@@ -34,16 +28,6 @@ const STATISTICS: [(&str, PairStatistic); 12] = [
     ("regr_sxy", PairStatistic::Products),
     ("regr_syy", PairStatistic::SquaresOfY),
 ];
-
-/// The columns of a partial state, in the order of [`PairMoments::parts`].
-const PART_NAMES: [&str; 6] = ["count", "sum_x", "sum_y", "squares_x", "squares_y", "products"];
-
-#[derive(Debug, PartialEq, Eq, Hash)]
-struct PairAggregate {
-    name: &'static str,
-    statistic: PairStatistic,
-    signature: Signature,
-}
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub(super) enum PairStatistic {
@@ -73,11 +57,7 @@ pub(super) struct PairMoments {
 }
 
 pub(crate) fn functions() -> Vec<Arc<AggregateUDF>> {
-    let function = |(name, statistic): (&'static str, PairStatistic)| {
-        let signature = Signature::user_defined(Volatility::Immutable);
-        Arc::new(AggregateUDF::from(PairAggregate { name, statistic, signature }))
-    };
-    STATISTICS.into_iter().map(function).collect()
+    STATISTICS.into_iter().map(|(_, statistic)| aggregate_of(statistic)).collect()
 }
 
 impl PairStatistic {
@@ -109,15 +89,18 @@ impl PairStatistic {
         };
         Some(result.with_one_nan())
     }
+}
 
-    fn compute_scalar(self, moments: PairMoments) -> ScalarValue {
-        match self {
-            Self::Count => ScalarValue::Int64(Some(moments.count as i64)),
-            _ => ScalarValue::Float64(self.compute(moments)),
-        }
+impl MomentStatistic for PairStatistic {
+    type State = PairMoments;
+
+    fn name(self) -> &'static str {
+        let (name, statistic) = STATISTICS[self as usize];
+        assert_eq!(statistic, self, "the names have the order of the variants");
+        name
     }
 
-    pub(super) fn compute_column(self, groups: &[PairMoments]) -> ArrayRef {
+    fn compute_column(self, groups: &[PairMoments]) -> ArrayRef {
         if self == Self::Count {
             return Arc::new(Int64Array::from_iter_values(groups.iter().map(|moments| moments.count as i64)));
         }
@@ -220,210 +203,24 @@ impl FrameSummary for PairMoments {
     }
 }
 
-impl AggregateUDFImpl for PairAggregate {
-    fn name(&self) -> &str {
-        self.name
+impl Moments for PairMoments {
+    const ARGUMENT_COUNT: usize = 2;
+    const PART_NAMES: &'static [&'static str] = &["count", "sum_x", "sum_y", "squares_x", "squares_y", "products"];
+
+    fn part(&self, at: usize) -> f64 {
+        self.parts()[at]
     }
 
-    fn signature(&self) -> &Signature {
-        &self.signature
+    fn of_parts(part: impl Fn(usize) -> f64) -> Self {
+        let [count, sum_x, sum_y, squares_x, squares_y, products]: [f64; 6] = std::array::from_fn(part);
+        Self { count, sum_x, sum_y, squares_x, squares_y, products }
     }
 
-    fn coerce_types(&self, types: &[DataType]) -> Result<Vec<DataType>> {
-        if types.len() == 2 && types.iter().all(|argument| argument.is_numeric() || argument.is_null()) {
-            return Ok(vec![DataType::Float64; 2]);
-        }
-        Err(no_such_function(self.name, types))
+    fn value_of(argument: impl Fn(usize) -> f64) -> (f64, f64) {
+        (argument(0), argument(1))
     }
 
-    fn return_type(&self, _types: &[DataType]) -> Result<DataType> {
-        Ok(self.statistic.compute_scalar(PairMoments::default()).data_type())
+    fn values_of(arguments: &[ArrayRef]) -> impl Iterator<Item = Option<(f64, f64)>> {
+        doubles_of(&arguments[0]).iter().zip(doubles_of(&arguments[1]).iter()).map(|(y, x)| y.zip(x))
     }
-
-    fn default_value(&self, _data_type: &DataType) -> Result<ScalarValue> {
-        Ok(self.statistic.compute_scalar(PairMoments::default()))
-    }
-
-    fn state_fields(&self, args: StateFieldsArgs) -> Result<Vec<FieldRef>> {
-        let field =
-            |part: &str, data_type: DataType| Arc::new(Field::new(format_state_name(args.name, part), data_type, true));
-        if args.is_distinct {
-            return Ok(vec![field("distinct", DataType::new_list(DataType::Float64, true))]);
-        }
-        Ok(PART_NAMES.into_iter().map(|part| field(part, DataType::Float64)).collect())
-    }
-
-    fn accumulator(&self, args: AccumulatorArgs) -> Result<Box<dyn Accumulator>> {
-        if args.is_distinct {
-            return Ok(Box::new(DistinctPairs { statistic: self.statistic, pairs: BTreeSet::new() }));
-        }
-        Ok(Box::new(PairAccumulator { statistic: self.statistic, moments: PairMoments::default() }))
-    }
-
-    fn groups_accumulator_supported(&self, args: AccumulatorArgs) -> bool {
-        !args.is_distinct
-    }
-
-    fn create_groups_accumulator(&self, _args: AccumulatorArgs) -> Result<Box<dyn GroupsAccumulator>> {
-        Ok(Box::new(GroupedPairs { statistic: self.statistic, groups: Vec::new() }))
-    }
-
-    fn order_sensitivity(&self) -> AggregateOrderSensitivity {
-        AggregateOrderSensitivity::Insensitive
-    }
-}
-
-/// The accumulator for all rows.
-#[derive(Debug)]
-struct PairAccumulator {
-    statistic: PairStatistic,
-    moments: PairMoments,
-}
-
-impl Accumulator for PairAccumulator {
-    fn update_batch(&mut self, values: &[ArrayRef]) -> Result<()> {
-        pairs_of(values, None).flatten().try_for_each(|pair| self.moments.add(pair))
-    }
-
-    fn merge_batch(&mut self, states: &[ArrayRef]) -> Result<()> {
-        moments_of(states)?.into_iter().try_for_each(|moments| self.moments.merge(moments))
-    }
-
-    fn state(&mut self) -> Result<Vec<ScalarValue>> {
-        Ok(self.moments.parts().into_iter().map(|part| ScalarValue::Float64(Some(part))).collect())
-    }
-
-    fn evaluate(&mut self) -> Result<ScalarValue> {
-        Ok(self.statistic.compute_scalar(self.moments))
-    }
-
-    fn size(&self) -> usize {
-        size_of::<Self>()
-    }
-}
-
-/// The accumulator for distinct pairs. Its state is a list in which `y` and `x` alternate.
-#[derive(Debug)]
-struct DistinctPairs {
-    statistic: PairStatistic,
-    /// Bit patterns of the values.
-    pairs: BTreeSet<[u64; 2]>,
-}
-
-impl Accumulator for DistinctPairs {
-    fn update_batch(&mut self, values: &[ArrayRef]) -> Result<()> {
-        self.pairs.extend(pairs_of(values, None).flatten().map(|(y, x)| [y.to_bits(), x.to_bits()]));
-        Ok(())
-    }
-
-    fn merge_batch(&mut self, states: &[ArrayRef]) -> Result<()> {
-        let [lists] = states else { return internal_err!("distinct pairs have one state") };
-        for list in lists.as_list::<i32>().iter().flatten() {
-            let values: &[f64] = list.as_primitive::<Float64Type>().values();
-            let (pairs, _) = values.as_chunks::<2>();
-            self.pairs.extend(pairs.iter().map(|pair| pair.map(f64::to_bits)));
-        }
-        Ok(())
-    }
-
-    fn state(&mut self) -> Result<Vec<ScalarValue>> {
-        let values: Vec<_> = self.pairs.iter().flatten().map(|bits| ScalarValue::from(f64::from_bits(*bits))).collect();
-        Ok(vec![ScalarValue::List(ScalarValue::new_list(&values, &DataType::Float64, true))])
-    }
-
-    fn evaluate(&mut self) -> Result<ScalarValue> {
-        let mut moments = PairMoments::default();
-        for [y, x] in &self.pairs {
-            moments.add((f64::from_bits(*y), f64::from_bits(*x)))?;
-        }
-        Ok(self.statistic.compute_scalar(moments))
-    }
-
-    fn size(&self) -> usize {
-        size_of::<Self>() + self.pairs.len() * size_of::<[u64; 2]>() * 2
-    }
-}
-
-/// The accumulator for groups.
-struct GroupedPairs {
-    statistic: PairStatistic,
-    groups: Vec<PairMoments>,
-}
-
-impl GroupsAccumulator for GroupedPairs {
-    fn update_batch(
-        &mut self,
-        values: &[ArrayRef],
-        group_indices: &[usize],
-        filter: Option<&BooleanArray>,
-        total_num_groups: usize,
-    ) -> Result<()> {
-        self.groups.resize(total_num_groups, PairMoments::default());
-        for (pair, group) in pairs_of(values, filter).zip(group_indices) {
-            if let Some(pair) = pair {
-                self.groups[*group].add(pair)?;
-            }
-        }
-        Ok(())
-    }
-
-    fn merge_batch(&mut self, states: &[ArrayRef], group_indices: &[usize], total_num_groups: usize) -> Result<()> {
-        self.groups.resize(total_num_groups, PairMoments::default());
-        for (moments, group) in moments_of(states)?.into_iter().zip(group_indices) {
-            self.groups[*group].merge(moments)?;
-        }
-        Ok(())
-    }
-
-    fn evaluate(&mut self, emit_to: EmitTo) -> Result<ArrayRef> {
-        Ok(self.statistic.compute_column(&emit_to.take_needed(&mut self.groups)))
-    }
-
-    fn state(&mut self, emit_to: EmitTo) -> Result<Vec<ArrayRef>> {
-        Ok(states_of(&emit_to.take_needed(&mut self.groups)))
-    }
-
-    fn convert_to_state(&self, values: &[ArrayRef], filter: Option<&BooleanArray>) -> Result<Vec<ArrayRef>> {
-        let rows: Vec<PairMoments> =
-            pairs_of(values, filter).map(|pair| pair.map(PairMoments::of_pair).unwrap_or_default()).collect();
-        Ok(states_of(&rows))
-    }
-
-    fn size(&self) -> usize {
-        self.groups.capacity() * size_of::<PairMoments>()
-    }
-}
-
-/// The pair of each row; `None` if it has a NULL, or if the filter rejects the row.
-fn pairs_of<'a>(
-    values: &'a [ArrayRef],
-    filter: Option<&'a BooleanArray>,
-) -> impl Iterator<Item = Option<(f64, f64)>> + 'a {
-    let all_y = values[0].as_primitive::<Float64Type>();
-    let all_x = values[1].as_primitive::<Float64Type>();
-    all_y.iter().zip(all_x.iter()).enumerate().map(move |(row, (y, x))| {
-        let is_wanted = filter.is_none_or(|filter| filter.is_valid(row) && filter.value(row));
-        if is_wanted { y.zip(x) } else { None }
-    })
-}
-
-/// The moments in each row of a partial state.
-fn moments_of(states: &[ArrayRef]) -> Result<Vec<PairMoments>> {
-    let Ok(columns) = <&[ArrayRef; 6]>::try_from(states) else {
-        return internal_err!("the statistics of pairs have six states");
-    };
-    let columns = columns.each_ref().map(|column| column.as_primitive::<Float64Type>());
-
-    let moments_in = |row: usize| {
-        let [count, sum_x, sum_y, squares_x, squares_y, products] = columns.map(|column| column.value(row));
-        PairMoments { count, sum_x, sum_y, squares_x, squares_y, products }
-    };
-    Ok((0..columns[0].len()).map(moments_in).collect())
-}
-
-fn states_of(groups: &[PairMoments]) -> Vec<ArrayRef> {
-    let column = |part: usize| -> ArrayRef {
-        Arc::new(Float64Array::from_iter_values(groups.iter().map(|moments| moments.parts()[part])))
-    };
-    (0..PART_NAMES.len()).map(column).collect()
 }

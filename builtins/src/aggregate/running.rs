@@ -4,16 +4,18 @@
 use std::ops::Range;
 use std::sync::Arc;
 
-use arrow::array::{Array, ArrayRef, AsArray, Decimal128Array, Float64Array, Int64Array, UInt64Array, make_comparator};
+use arrow::array::{Array, ArrayRef, AsArray, Decimal128Array, Float64Array, Int64Array, UInt64Array};
 use arrow::buffer::NullBuffer;
-use arrow::compute::{SortOptions, concat, take};
+use arrow::compute::{concat, take};
 use arrow::datatypes::{DECIMAL128_MAX_PRECISION, Decimal128Type, Float64Type, Int64Type};
 use datafusion::common::Result;
 
 use super::averages::averages;
 use super::deviations::VarianceMoments;
+use super::extremes::rank_rows;
 use super::frame_queue::FrameSummary;
 use super::framed::{FramedAggregate, FramedKernel, nulls_of_arguments};
+use super::moments::MomentStatistic;
 use super::moving::FloatTotal;
 use super::pairs::PairMoments;
 
@@ -144,7 +146,7 @@ impl GrowingFrames<'_> {
             None => Arc::clone(values),
         };
 
-        let compare = make_comparator(&values, &values, SortOptions { descending: is_greatest, nulls_first: false })?;
+        let compare = rank_rows(&values, is_greatest)?;
         let rows = self.scan(&mut best, |best, row| {
             if best.is_none_or(|best| compare(row, best).is_le()) {
                 *best = Some(row);

@@ -1,6 +1,7 @@
 //! Functions of exact numbers of any size (`meridian_types::numeric`): arithmetic, signs, roots, and the keys for
 //! comparing, grouping and joining them.
 
+use std::cmp::Ordering;
 use std::sync::{Arc, LazyLock};
 
 use arrow::array::{Array, ArrayRef, AsArray, BinaryArray, LargeBinaryArray, LargeBinaryBuilder, ListArray};
@@ -34,6 +35,10 @@ pub(crate) fn functions() -> Vec<Arc<ScalarUDF>> {
         FunctionForm::new(&[Unlimited], FormType::Double, |columns| doubles(&columns[0])),
         FunctionForm::new(&[FormType::Double], FormType::Double, |columns| Ok(Arc::clone(&columns[0]))),
     ];
+    static GREATEST: &[FunctionForm] =
+        &[FunctionForm::repeated(&[Unlimited], Unlimited, |columns| pick_extremes(columns, Ordering::Greater)).total()];
+    static LEAST: &[FunctionForm] =
+        &[FunctionForm::repeated(&[Unlimited], Unlimited, |columns| pick_extremes(columns, Ordering::Less)).total()];
     static KEY: &[FunctionForm] = &[FunctionForm::new(&[Exact], Bytes, |columns| keys(&columns[0])).total()];
     static KEYS: &[FunctionForm] =
         &[FunctionForm::new(&[FormType::Array], FormType::Keys, |columns| keys_of_lists(&columns[0])).with_shapes()];
@@ -49,9 +54,11 @@ pub(crate) fn functions() -> Vec<Arc<ScalarUDF>> {
         ("numeric_add", of_two!(ShortNumeric::plus, Numeric::plus)),
         ("numeric_divide", of_two!(ShortNumeric::divided_by, Numeric::divided_by)),
         ("numeric_gcd", of_two!(|_, _| None, common_divisor)),
+        ("numeric_greatest", GREATEST),
         ("numeric_key", KEY),
         ("numeric_keys", KEYS),
         ("numeric_lcm", of_two!(|_, _| None, common_multiple)),
+        ("numeric_least", LEAST),
         ("numeric_modulo", of_two!(ShortNumeric::modulo, Numeric::modulo)),
         ("numeric_multiply", of_two!(ShortNumeric::times, Numeric::times)),
         ("numeric_negate", NEGATE),
@@ -166,6 +173,16 @@ pub(crate) fn pairs(
 
     let general = |row| general(&a.value(row)?, &b.value(row)?).map_err(numeric_error);
     compute(left.len(), nulls, |row| short(a.short(row)?, b.short(row)?), &general)
+}
+
+/// GREATEST or LEAST. Of equal numbers with different zeros the first one counts, as in PostgreSQL.
+fn pick_extremes(columns: &[ArrayRef], wanted: Ordering) -> Result<ArrayRef> {
+    let columns: Vec<&LargeBinaryArray> = columns.iter().map(|column| column.as_binary::<i64>()).collect();
+    let pick = |row: usize| {
+        let values = columns.iter().filter(|column| column.is_valid(row)).map(|column| column.value(row));
+        values.reduce(|best, value| if value.cmp(best) == wanted && key(value) != key(best) { value } else { best })
+    };
+    Ok(Arc::new((0..columns[0].len()).map(pick).collect::<LargeBinaryArray>()))
 }
 
 /// Euclid's algorithm. The result has the larger scale of the two numbers.

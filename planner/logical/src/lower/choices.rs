@@ -1,6 +1,7 @@
 //! CASE, COALESCE, GREATEST, LEAST and NULLIF.
 
 use datafusion::logical_expr::Operator;
+use meridian_hyperfunctions::numerics::UNLIMITED;
 use meridian_planner_binder::tree::{self, ConditionalKind, ExprKind};
 use meridian_planner_binder::types::ExprType;
 
@@ -55,7 +56,6 @@ impl QueryLowering<'_> {
             });
         }
         let mut values = self.align(values)?;
-        // A numeric without limits begins with its key.
         let is_keyed = matches!(
             value_type,
             ExprType::Interval
@@ -68,6 +68,10 @@ impl QueryLowering<'_> {
         let is_keyed = is_keyed || value_type.has_citext();
         if choice != ConditionalKind::Coalesce {
             let is_greatest = choice == ConditionalKind::Greatest;
+            if values.iter().all(|value| value.data_type == UNLIMITED) {
+                return self.kernel(if is_greatest { "numeric_greatest" } else { "numeric_least" }, values);
+            }
+
             let order = self.text_order(arguments)?;
             if !is_keyed && order == TextOrder::Bytes {
                 return self.kernel(if is_greatest { "greatest" } else { "least" }, values);

@@ -389,6 +389,7 @@ fn function_of(kernel: &str) -> &str {
         Some(("inet", "merge" | "same_family")) | Some(("range", "merge")) => kernel,
         Some(("range", "of")) => "range",
         Some(("up", "to_two")) => "only_value",
+        Some(("numeric", function @ ("greatest" | "least"))) => function,
         Some(("bits" | "decimal" | "inet" | "range" | "numrange", function)) => function,
         _ => kernel,
     }
