@@ -1,22 +1,91 @@
-//! DataFusion's sums and averages of floats, with SQL's NaN where infinities cancel, and PostgreSQL's error where
+//! Sums and averages of floats, with SQL's NaN where infinities cancel, and PostgreSQL's error where
 //! finite values overflow. A state is checked before it leaves, so one that is not finite stands for such a value.
 
 use arrow::array::{Array, ArrayRef, AsArray, BooleanArray};
-use arrow::datatypes::Float64Type;
-use datafusion::common::{Result, ScalarValue};
+use arrow::datatypes::{Float64Type, UInt64Type};
+use datafusion::common::{Result, ScalarValue, internal_err};
 use datafusion::logical_expr::{Accumulator, EmitTo, GroupsAccumulator};
 use meridian_types::nan::CanonicalNan;
 
 use super::deviations::overflow;
 
+/// The sum or the average of all rows. It has the partial state of DataFusion's own.
 #[derive(Debug)]
 pub(crate) struct FloatSum {
+    is_average: bool,
+    /// The number of values. A sum needs to know only whether there is one, so its partial state lacks the number.
+    count: u64,
+    sum: f64,
+}
+
+impl FloatSum {
+    pub(crate) fn new(is_average: bool) -> Self {
+        Self { is_average, count: 0, sum: 0.0 }
+    }
+
+    fn add_up(&mut self, column: &ArrayRef) -> Result<()> {
+        let values = column.as_primitive::<Float64Type>();
+        let total = self.sum + arrow::compute::sum(values).unwrap_or_default();
+        if total.is_finite() || self.sum.is_nan() {
+            self.sum = total;
+            return Ok(());
+        }
+
+        // Arrow adds in several lanes, and a lane can overflow where the sum in the order of the rows does not.
+        for value in values.iter().flatten() {
+            let sum = self.sum + value;
+            if sum.is_infinite() && self.sum.is_finite() && value.is_finite() {
+                return Err(overflow());
+            }
+            self.sum = sum;
+        }
+        Ok(())
+    }
+}
+
+impl Accumulator for FloatSum {
+    fn update_batch(&mut self, values: &[ArrayRef]) -> Result<()> {
+        self.count += (values[0].len() - values[0].null_count()) as u64;
+        self.add_up(&values[0])
+    }
+
+    fn evaluate(&mut self) -> Result<ScalarValue> {
+        let result = if self.is_average { self.sum / self.count as f64 } else { self.sum };
+        Ok(ScalarValue::Float64((self.count > 0).then_some(result.with_one_nan())))
+    }
+
+    fn size(&self) -> usize {
+        size_of::<Self>()
+    }
+
+    fn state(&mut self) -> Result<Vec<ScalarValue>> {
+        let has_values = self.count > 0;
+        let count = ScalarValue::UInt64(has_values.then_some(self.count));
+        let sum = ScalarValue::Float64(has_values.then_some(self.sum));
+        Ok(if self.is_average { vec![count, sum] } else { vec![sum] })
+    }
+
+    fn merge_batch(&mut self, states: &[ArrayRef]) -> Result<()> {
+        match states {
+            [_] => self.update_batch(states),
+            [counts, sums] => {
+                self.count += arrow::compute::sum(counts.as_primitive::<UInt64Type>()).unwrap_or_default();
+                self.add_up(sums)
+            }
+            _ => internal_err!("a sum of {} states", states.len()),
+        }
+    }
+}
+
+/// DataFusion's sum or average of distinct values.
+#[derive(Debug)]
+pub(crate) struct DistinctFloatSum {
     inner: Box<dyn Accumulator>,
     /// Whether a value was NaN or infinite.
     has_special: bool,
 }
 
-impl FloatSum {
+impl DistinctFloatSum {
     pub(crate) fn new(inner: Box<dyn Accumulator>) -> Self {
         Self { inner, has_special: false }
     }
@@ -34,7 +103,7 @@ impl FloatSum {
     }
 }
 
-impl Accumulator for FloatSum {
+impl Accumulator for DistinctFloatSum {
     fn update_batch(&mut self, values: &[ArrayRef]) -> Result<()> {
         self.note_specials(values);
         self.inner.update_batch(values)
@@ -66,6 +135,7 @@ impl Accumulator for FloatSum {
     }
 }
 
+/// DataFusion's sums or averages of groups.
 pub(crate) struct FloatSums {
     inner: Box<dyn GroupsAccumulator>,
     /// Whether a value of each group was NaN or infinite. It ends with the last such group.

@@ -21,7 +21,7 @@ use datafusion::logical_expr::{Accumulator, AggregateUDFImpl, GroupsAccumulator,
 
 use crate::aggregate::averages::{AverageAccumulator, GroupedAverages};
 use crate::aggregate::distinct_sums::{DistinctSum, state_type};
-use crate::aggregate::float_sums::{FloatSum, FloatSums};
+use crate::aggregate::float_sums::{DistinctFloatSum, FloatSum, FloatSums};
 use crate::aggregate::interval_sums::{IntervalSum, is_of_intervals};
 use crate::aggregate::moving::MovingSum;
 use crate::aggregate::numeric_sums::{NumericSum, NumericSums, SlidingSum};
@@ -175,9 +175,10 @@ macro_rules! delegate {
                     SumStrategy::Divided => {
                         Box::new(AverageAccumulator(self.inner.accumulator(self.with_inner_type(args)?)?))
                     }
-                    SumStrategy::DataFusion if args.return_type().is_floating() => {
-                        Box::new(FloatSum::new(self.inner.accumulator(args)?))
+                    SumStrategy::DataFusion if args.return_type().is_floating() && args.is_distinct => {
+                        Box::new(DistinctFloatSum::new(self.inner.accumulator(args)?))
                     }
+                    SumStrategy::DataFusion if args.return_type().is_floating() => Box::new(FloatSum::new($is_average)),
                     SumStrategy::DataFusion => self.inner.accumulator(args)?,
                 })
             }

@@ -347,10 +347,22 @@ impl MeasureSlots<f64> {
         let earlier = self.values.get(slot).copied().unwrap_or_default();
         self.merge(slot, sum, |a, b| a + b);
 
-        if !self.values[slot].is_finite() && earlier.is_finite() {
-            let is_special = |row: usize| !values[row].is_finite() && nulls.is_none_or(|nulls| nulls.is_valid(row));
-            self.has_overflowed |= !(0..values.len()).any(is_special);
+        if !self.values[slot].is_finite() && !earlier.is_nan() {
+            self.values[slot] = self.add_in_order(earlier, values, nulls);
         }
+    }
+
+    /// A lane of [`sum`] can overflow where the sum in the order of the rows does not.
+    #[cold]
+    fn add_in_order(&mut self, mut total: f64, values: &[f64], nulls: Option<&NullBuffer>) -> f64 {
+        for (row, value) in values.iter().enumerate() {
+            if nulls.is_none_or(|nulls| nulls.is_valid(row)) {
+                let next = total + value;
+                self.has_overflowed |= next.is_infinite() && total.is_finite() && value.is_finite();
+                total = next;
+            }
+        }
+        total
     }
 }
 
