@@ -9,6 +9,7 @@ use datafusion::logical_expr::ScalarUDF;
 use meridian_types::sqlstate::{INVALID_PARAMETER_VALUE, INVALID_TEXT_REPRESENTATION, NULL_VALUE_NOT_ALLOWED};
 
 use super::edit::element_place;
+use super::scan::parse_index;
 use super::value::{JsonTree, QuotedString, find_key, parse};
 use crate::failures::function_error;
 use crate::form::{FormType, FunctionForm, functions as of_forms, strings_of};
@@ -44,16 +45,16 @@ fn assigned(columns: &[ArrayRef]) -> Result<ArrayRef> {
 fn place_of<'v, 'a>(mut value: &'v mut JsonTree<'a>, steps: &[&str]) -> Result<&'v mut JsonTree<'a>> {
     let mut is_new = false;
     for (position, step) in (1..).zip(steps) {
-        let index = step.trim().parse::<i32>();
+        let index = parse_index(step);
         if is_new {
-            *value = if index.is_ok() { JsonTree::Array(Vec::new()) } else { JsonTree::Object(Vec::new()) };
+            *value = if index.is_some() { JsonTree::Array(Vec::new()) } else { JsonTree::Object(Vec::new()) };
         }
         (value, is_new) = match (value, index) {
             (JsonTree::Object(members), _) => member(members, QuotedString::new(step)),
-            (JsonTree::Array(elements), Ok(index)) => {
+            (JsonTree::Array(elements), Some(index)) => {
                 element(elements, if is_new { index.max(0) } else { index }, position)?
             }
-            (JsonTree::Array(_), Err(_)) => {
+            (JsonTree::Array(_), None) => {
                 let message = format!("path element at position {position} is not an integer: \"{step}\"");
                 return Err(function_error(INVALID_TEXT_REPRESENTATION, message));
             }

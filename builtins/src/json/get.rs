@@ -12,7 +12,7 @@ use datafusion::common::Result;
 use datafusion::logical_expr::ScalarUDF;
 use meridian_types::sqlstate::INVALID_PARAMETER_VALUE;
 
-use super::scan::{self, KeySearch, split_top_level};
+use super::scan::{self, KeySearch, parse_index, split_top_level};
 use super::value::unquoted;
 use crate::failures::function_error;
 use crate::form::{FormType, FunctionForm, all_valid, functions as of_forms, strings_of};
@@ -121,7 +121,7 @@ fn values_by_steps(columns: &[ArrayRef], show: JsonbFormatter) -> Result<ArrayRe
 }
 
 fn step_into<'a>(text: &'a str, step: &str, search: &KeySearch) -> Option<&'a str> {
-    if text.starts_with('[') { element(text, step.trim().parse().ok()?) } else { search.member(text, step) }
+    if text.starts_with('[') { element(text, parse_index(step)?.into()) } else { search.member(text, step) }
 }
 
 /// The elements of the text[] in a row, without an array of their own.

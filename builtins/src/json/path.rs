@@ -9,6 +9,7 @@ use meridian_types::sqlstate::{INVALID_PARAMETER_VALUE, INVALID_TEXT_REPRESENTAT
 
 use super::edit::element_place;
 use super::edited;
+use super::scan::parse_index;
 use super::value::{JsonTree, QuotedString, find_key, parse};
 use crate::failures::function_error;
 use crate::form::{FormType, FunctionForm, functions as of_forms, strings_of};
@@ -124,7 +125,7 @@ fn change_at<'a>(
             change_member(members, &QuotedString::new(step), rest, position, change).map(JsonTree::Object)
         }
         JsonTree::Array(elements) => {
-            let Ok(index) = step.trim().parse::<i32>() else {
+            let Some(index) = parse_index(step) else {
                 let message = format!("path element at position {position} is not an integer: \"{step}\"");
                 return Err(function_error(INVALID_TEXT_REPRESENTATION, message));
             };

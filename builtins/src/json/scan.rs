@@ -182,6 +182,12 @@ fn plain_bytes(word: u64) -> usize {
     (matches(b'"') | matches(b'\\')).trailing_zeros() as usize / 8
 }
 
+/// The index in an array that a step of a path names. As for C's `strtol`, only ASCII's spaces may precede it, and
+/// nothing may follow.
+pub(super) fn parse_index(step: &str) -> Option<i32> {
+    step.trim_start_matches([' ', '\t', '\n', '\x0b', '\x0c', '\r']).parse().ok()
+}
+
 #[cfg(test)]
 pub(super) mod tests {
     use rand_chacha::ChaCha8Rng;

@@ -16,7 +16,7 @@ use meridian_types::sqlstate::{
 
 use super::build::keys_and_values;
 use super::get::strings_in;
-use super::scan::{split_top_level, string_end};
+use super::scan::{parse_index, split_top_level, string_end};
 use super::value::write_string;
 use crate::failures::{array_error, function_error};
 use crate::form::{FormType, FunctionForm, all_valid, functions as of_forms, strings_of};
@@ -159,7 +159,7 @@ fn by_steps<'a>(text: &'a str, places: &[ArrayRef], row: usize) -> Result<Option
 fn step_into<'a>(text: Option<&'a str>, step: Option<&str>) -> Result<Option<&'a str>> {
     match text.zip(step) {
         Some((text, step)) if text.starts_with('[') => {
-            Ok(step.trim_start().parse().ok().and_then(|at| element(text, at)))
+            Ok(parse_index(step).and_then(|at| element(text, at.into())))
         }
         Some((text, step)) => member(text, step),
         None => Ok(None),
