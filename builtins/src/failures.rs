@@ -241,8 +241,8 @@ fn of_cast(message: &str) -> Failure {
     {
         return invalid_text(pg_type(target), value);
     }
-    // Can't cast value 70000 to type Int16
-    if message.contains("Can't cast value ")
+    // Can't cast value 70000 to type Int16; or for a decimal: value of 70000 is out of range Int16
+    if (message.contains("Can't cast value ") || message.contains(" is out of range Int"))
         && let Some(target) = message.rsplit(' ').next()
     {
         return failure(NUMERIC_VALUE_OUT_OF_RANGE, format!("{} out of range", pg_type(target)));
@@ -429,7 +429,11 @@ mod tests {
         let large = "value \"99999999999\" is out of range for type integer";
         check(fail_cast("99999999999", &DataType::Int32), "22003", large);
         check(fail_cast(70_000_i32, &DataType::Int16), "22003", "smallint out of range");
-        check(fail_cast(ScalarValue::Decimal128(Some(70_000), 5, 0), &DataType::Int16), "22003", "value out of range");
+        check(
+            fail_cast(ScalarValue::Decimal128(Some(70_000), 5, 0), &DataType::Int16),
+            "22003",
+            "smallint out of range",
+        );
         check(fail_cast(ScalarValue::Date64(Some(i64::MAX)), &DataType::Date32), "22003", "value out of range");
 
         let times = [

@@ -158,9 +158,7 @@ fn by_steps<'a>(text: &'a str, places: &[ArrayRef], row: usize) -> Result<Option
 
 fn step_into<'a>(text: Option<&'a str>, step: Option<&str>) -> Result<Option<&'a str>> {
     match text.zip(step) {
-        Some((text, step)) if text.starts_with('[') => {
-            Ok(parse_index(step).and_then(|at| element(text, at.into())))
-        }
+        Some((text, step)) if text.starts_with('[') => Ok(parse_index(step).and_then(|at| element(text, at.into()))),
         Some((text, step)) => member(text, step),
         None => Ok(None),
     }

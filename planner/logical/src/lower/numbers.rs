@@ -138,10 +138,7 @@ impl QueryLowering<'_> {
             }
             _ if !to.value_type.is_integer() => value.arrow_cast(&wanted.arrow()),
             _ if from.is_floating() => self.kernel("round_half_even", vec![value])?.arrow_cast(&wanted.arrow()),
-            _ if from == UNLIMITED => {
-                let whole = LoweredExpr::constant(ScalarValue::Decimal128(None, NUMERIC_DIGITS_MAX, 0));
-                self.invoke(&FIT_NUMERIC, vec![value, whole])?.arrow_cast(&wanted.arrow())
-            }
+            _ if from == UNLIMITED => self.invoke(&FIT_NUMERIC, vec![value, LoweredExpr::null(&wanted.arrow())?])?,
             // Arrow cuts fractions off. A cast to a decimal without them rounds.
             _ if is_fraction => {
                 value.arrow_cast(&DataType::Decimal128(NUMERIC_DIGITS_MAX, 0)).arrow_cast(&wanted.arrow())

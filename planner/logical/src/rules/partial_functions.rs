@@ -77,7 +77,7 @@ pub(crate) fn is_partial_node(node: &LogicalPlan) -> bool {
 fn is_partial_itself(expr: &Expr, varies: fn(&Expr) -> bool) -> bool {
     match expr {
         Expr::BinaryExpr(binary) => matches!(binary.op, Operator::Divide | Operator::Modulo) && varies(&binary.right),
-        Expr::Cast(cast) => matches!(cast.field.data_type(), DataType::Int16 | DataType::Int32) && varies(expr),
+        Expr::Cast(cast) => is_narrow_integer(cast.field.data_type()) && varies(expr),
         Expr::ScalarFunction(call) => expr.is_volatile_node() || checked_arguments(call).iter().any(varies),
         Expr::ScalarSubquery(scalar) => has_partial(&scalar.subquery),
         Expr::Exists(exists) => has_partial(&exists.subquery.subquery),
@@ -96,11 +96,19 @@ fn checked_arguments(call: &ScalarFunction) -> &[Expr] {
         (kernel.is::<TextConversion>() || kernel.is::<TextInput>()) && call.args.iter().any(is_conversion);
     match call.args.as_slice() {
         _ if kernel.downcast_ref::<ClosureFunction>().is_some_and(|closure| !closure.is_partial) => &[],
+        [value, Expr::Literal(wanted, _)] if is_among("fit_numeric") && is_narrow_integer(&wanted.data_type()) => {
+            std::slice::from_ref(value)
+        }
         _ if is_renumbering || is_total(&call.func) || is_among(NEARLY_TOTAL) => &[],
         [_, divisor @ ..] if is_among(DIVISIONS) => divisor,
         [unit, ..] if is_among(BY_UNIT) => std::slice::from_ref(unit),
         all => all,
     }
+}
+
+/// Whether ordinary numbers can be too large for the type.
+fn is_narrow_integer(data_type: &DataType) -> bool {
+    matches!(data_type, DataType::Int16 | DataType::Int32)
 }
 
 fn is_conversion(expr: &Expr) -> bool {
