@@ -4,7 +4,7 @@
 
 pub(crate) mod arrays;
 mod subscripts;
-mod order;
+pub(crate) mod order;
 pub(crate) mod array_parts;
 mod concatenation;
 pub mod bounded;

@@ -14,9 +14,11 @@ use datafusion::logical_expr::function::{AccumulatorArgs, StateFieldsArgs};
 use datafusion::logical_expr::utils::{AggregateOrderSensitivity, format_state_name};
 use datafusion::logical_expr::{Accumulator, AggregateUDF, AggregateUDFImpl, Signature, Volatility};
 use meridian_types::SqlType;
+use meridian_types::arrays::map_elements;
 use meridian_types::nan::CanonicalNan;
 use meridian_types::sqlstate::{DATETIME_FIELD_OVERFLOW, NUMERIC_VALUE_OUT_OF_RANGE};
 
+use crate::array::order::order_keys;
 use crate::failures::{function_error, no_such_function};
 use crate::json::order::orders;
 use crate::number::numerics::{UNLIMITED, keys};
@@ -221,6 +223,7 @@ impl OrderedSetAccumulator {
             _ if self.is_json => orders(&[Arc::clone(values)]),
             DataType::Interval(_) => interval_keys(values),
             &UNLIMITED => keys(values),
+            DataType::List(_) => order_keys(&[Arc::clone(values)]),
             _ => Ok(Arc::clone(values)),
         }
     }
@@ -279,12 +282,11 @@ impl Accumulator for OrderedSetAccumulator {
                 ScalarValue::try_from(&DataType::new_list(self.value_type.clone(), true))
             }
             ScalarValue::List(fractions) => {
-                let fractions = fractions.value(0);
-                let fractions: Vec<_> = fractions.as_primitive::<Float64Type>().iter().collect();
-                let found = percentiles(self.kind, &sorted, &fractions)?;
-                let item = Arc::new(Field::new_list_field(self.value_type.clone(), true));
-                let offsets = arrow::buffer::OffsetBuffer::from_lengths([found.len()]);
-                Ok(ScalarValue::List(Arc::new(arrow::array::ListArray::try_new(item, offsets, found, None)?)))
+                let found = map_elements(fractions, |fractions| {
+                    let fractions: Vec<_> = fractions.as_primitive::<Float64Type>().iter().collect();
+                    percentiles(self.kind, &sorted, &fractions)
+                });
+                Ok(ScalarValue::List(Arc::new(found?)))
             }
             other => internal_err!("a fraction of type {}", other.data_type()),
         }

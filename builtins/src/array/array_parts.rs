@@ -16,7 +16,7 @@ use datafusion::logical_expr::{
 };
 use meridian_types::SqlType;
 use meridian_types::arrays::{
-    ArrayDimension, ArrayLayout, ArrayShape, ArraysBuilder, StackingRules, flat, has_shapes, stack,
+    ArrayDimension, ArrayLayout, ArrayShape, ArraysBuilder, StackingRules, escape, flat, has_shapes, stack,
 };
 use meridian_types::sqlstate::{FEATURE_NOT_SUPPORTED, NULL_VALUE_NOT_ALLOWED};
 
@@ -45,16 +45,18 @@ enum ArrayOperation {
     Places,
     /// `array_subscripts(array, dimension)`, which `generate_subscripts` turns into rows.
     Subscripts,
-    /// `array_elements(array)` is a plain array of the elements.
+    /// `array_elements(array)` is a list of the elements alone.
     Elements,
     /// `array_plain(array)` is its argument, and fails unless that is plain.
     Plain,
+    /// `array_escape(list)` is the plain array of all slots of a list that DataFusion has made.
+    Escape,
     /// `array_stack(arrays)` and `array_accumulate(arrays)` make one array of a list of them.
     Stack(StackingRules),
 }
 
 impl ArrayOperation {
-    const ALL: [Self; 15] = [
+    const ALL: [Self; 16] = [
         Self::Subscript,
         Self::Range,
         Self::Contains,
@@ -68,6 +70,7 @@ impl ArrayOperation {
         Self::Subscripts,
         Self::Elements,
         Self::Plain,
+        Self::Escape,
         Self::Stack(StackingRules::Constructor),
         Self::Stack(StackingRules::Aggregate),
     ];
@@ -107,6 +110,7 @@ impl Properties for PartFunction {
             ArrayOperation::Contains
                 | ArrayOperation::Overlaps
                 | ArrayOperation::Elements
+                | ArrayOperation::Escape
                 | ArrayOperation::Range
                 | ArrayOperation::Replace
                 | ArrayOperation::Subscript
@@ -130,6 +134,7 @@ impl ScalarUDFImpl for PartFunction {
             ArrayOperation::Subscripts => "array_subscripts",
             ArrayOperation::Elements => "array_elements",
             ArrayOperation::Plain => "array_plain",
+            ArrayOperation::Escape => "array_escape",
             ArrayOperation::Stack(StackingRules::Constructor) => "array_stack",
             ArrayOperation::Stack(StackingRules::Aggregate) => "array_accumulate",
         }
@@ -176,7 +181,8 @@ impl ScalarUDFImpl for PartFunction {
                 | ArrayOperation::Replace
                 | ArrayOperation::Trim
                 | ArrayOperation::Elements
-                | ArrayOperation::Plain,
+                | ArrayOperation::Plain
+                | ArrayOperation::Escape,
                 _,
             ) => field.with_metadata(array.metadata().clone()),
             _ => field,
@@ -220,7 +226,9 @@ fn coerce(kind: ArrayOperation, types: &[DataType]) -> Option<Vec<DataType>> {
         (ArrayOperation::Trim | ArrayOperation::Subscripts, [count]) if is_integer(count) => {
             Some(vec![list(), DataType::Int64])
         }
-        (ArrayOperation::Places | ArrayOperation::Elements | ArrayOperation::Plain, []) => Some(vec![list()]),
+        (ArrayOperation::Places | ArrayOperation::Elements | ArrayOperation::Plain | ArrayOperation::Escape, []) => {
+            Some(vec![list()])
+        }
         (ArrayOperation::Stack(_), []) if matches!(item.data_type(), DataType::List(_)) => Some(vec![list()]),
         (ArrayOperation::Contains | ArrayOperation::Overlaps, [other]) => {
             let element = match other {
@@ -267,6 +275,7 @@ fn run(kind: ArrayOperation, columns: &[ArrayRef]) -> Result<ArrayRef> {
             Err(function_error(FEATURE_NOT_SUPPORTED, message))
         }
         (ArrayOperation::Elements | ArrayOperation::Plain, []) => Ok(Arc::clone(&columns[0])),
+        (ArrayOperation::Escape, []) => Ok(Arc::new(escape(lists.clone())?)),
         (ArrayOperation::Stack(rules), []) => Ok(Arc::new(stack(lists, rules).map_err(array_error)?)),
         (ArrayOperation::Contains | ArrayOperation::Overlaps, [_]) => {
             compared(searched, wanted, kind == ArrayOperation::Contains)

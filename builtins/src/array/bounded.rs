@@ -4,13 +4,14 @@
 
 use std::sync::Arc;
 
+use arrow::array::AsArray;
 use arrow::datatypes::{DataType, FieldRef};
 use datafusion::common::{Result, ScalarValue, internal_err};
 use datafusion::functions_nested::all_default_nested_functions;
 use datafusion::logical_expr::{
     ColumnarValue, ReturnFieldArgs, ScalarFunctionArgs, ScalarUDF, ScalarUDFImpl, Signature,
 };
-use meridian_types::arrays::has_shapes;
+use meridian_types::arrays::{escape, has_shapes};
 use meridian_types::slices::own_bytes;
 
 use super::concatenation::{add_element, concatenate};
@@ -71,7 +72,7 @@ impl ScalarUDFImpl for BoundedFunction {
             ColumnarValue::Scalar(_) => true,
         };
         if args.args.iter().all(is_plain) {
-            return self.inner.inner().invoke_with_args(args);
+            return escaped(self.inner.inner().invoke_with_args(args)?);
         }
 
         let [left, right] = args.args.as_slice() else { return internal_err!("{} takes two arguments", self.name()) };
@@ -83,4 +84,16 @@ impl ScalarUDFImpl for BoundedFunction {
         };
         Ok(ColumnarValue::Array(result))
     }
+}
+
+fn escaped(result: ColumnarValue) -> Result<ColumnarValue> {
+    Ok(match result {
+        ColumnarValue::Array(lists) if has_shapes(&lists) => {
+            ColumnarValue::Array(Arc::new(escape(lists.as_list::<i32>().clone())?))
+        }
+        ColumnarValue::Scalar(ScalarValue::List(list)) if has_shapes(list.as_ref()) => {
+            ColumnarValue::Scalar(ScalarValue::List(Arc::new(escape(list.as_ref().clone())?)))
+        }
+        other => other,
+    })
 }

@@ -4,6 +4,7 @@
 use std::sync::Arc;
 
 use arrow::array::{Array, ArrayRef, AsArray, Int32Builder, Int64Array, ListArray, ListBuilder, UInt32Array};
+use arrow::buffer::{BooleanBuffer, NullBuffer};
 use arrow::compute::take;
 use arrow::datatypes::Int64Type;
 use datafusion::common::Result;
@@ -16,19 +17,19 @@ use crate::form::all_valid;
 /// `array[a][b]`
 pub(super) fn elements(lists: &ListArray, subscripts: &[ArrayRef]) -> Result<ArrayRef> {
     let columns = integers(subscripts);
-    let of_plain = |row: usize| {
-        let position = usize::try_from(columns[0].is_valid(row).then(|| columns[0].value(row))?).ok()?;
-        ArrayLayout::elements_of(lists, row).nth(position.checked_sub(1)?)
-    };
-    let of_any = |row: usize| {
+    if let [subscripts] = columns[..]
+        && !has_shapes(lists)
+    {
+        return Ok(take(lists.values(), &plain_slots(lists, subscripts), None)?);
+    }
+
+    let slot = |row: usize| {
         let layout = all_valid(subscripts, row).then(|| ArrayLayout::of_row(lists, row))?;
         Some(layout.elements.start + layout.shape.position(columns.iter().map(|column| column.value(row)))?)
     };
 
-    let is_plain = columns.len() == 1 && !has_shapes(lists);
-    let slots = (0..lists.len()).map(|row| if is_plain { of_plain(row) } else { of_any(row) });
     // Offsets are below 2^31, so a slot fits.
-    let slots: UInt32Array = slots.map(|slot| slot.map(|slot| slot as u32)).collect();
+    let slots: UInt32Array = (0..lists.len()).map(|row| slot(row).map(|slot| slot as u32)).collect();
     Ok(take(lists.values(), &slots, None)?)
 }
 
@@ -83,6 +84,24 @@ pub(super) fn of_dimension(lists: &ListArray, numbers: &ArrayRef) -> ArrayRef {
         all.append(lists.is_valid(row));
     }
     Arc::new(all.finish())
+}
+
+/// The slot of one element in each array without a trailer.
+fn plain_slots(lists: &ListArray, subscripts: &Int64Array) -> UInt32Array {
+    let offsets = lists.value_offsets();
+    let numbers: &[i64] = subscripts.values();
+    let mut slots = vec![0; lists.len()];
+    let is_within = BooleanBuffer::collect_bool(lists.len(), |row| {
+        let is_within = numbers[row] >= 1 && numbers[row] <= i64::from(offsets[row + 1] - offsets[row]);
+        if is_within {
+            slots[row] = offsets[row] as u32 + numbers[row] as u32 - 1;
+        }
+        is_within
+    });
+
+    let given = NullBuffer::union(lists.nulls(), subscripts.nulls());
+    let nulls = NullBuffer::union(given.as_ref(), Some(&NullBuffer::new(is_within)));
+    UInt32Array::new(slots.into(), nulls.filter(|nulls| nulls.null_count() > 0))
 }
 
 /// `wanted` has the outer dimensions of the slice, and is overwritten.

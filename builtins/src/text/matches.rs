@@ -3,9 +3,10 @@
 
 use std::sync::Arc;
 
-use arrow::array::{Array, ArrayRef, Int32Array, ListBuilder, StringArray, StringBuilder};
+use arrow::array::{Array, ArrayRef, AsArray, Int32Array, ListArray, ListBuilder, StringArray, StringBuilder};
 use datafusion::common::Result;
 use datafusion::logical_expr::ScalarUDF;
+use meridian_types::arrays::escape;
 use meridian_types::sqlstate::INVALID_PARAMETER_VALUE;
 
 use crate::failures::function_error;
@@ -72,7 +73,7 @@ fn first_matches(columns: &[ArrayRef]) -> Result<ArrayRef> {
             }
         }
     }
-    Ok(Arc::new(arrays.finish()))
+    Ok(Arc::new(escape(arrays.finish())?))
 }
 
 /// The result of `regexp_matches` before it is turned into rows: the groups of the first match, or of every match with
@@ -93,7 +94,10 @@ fn all_matches(columns: &[ArrayRef]) -> Result<ArrayRef> {
         }
         rows.append(is_valid);
     }
-    Ok(Arc::new(rows.finish()))
+
+    let (item, offsets, matches, nulls) = rows.finish().into_parts();
+    let matches = escape(matches.as_list::<i32>().clone())?;
+    Ok(Arc::new(ListArray::try_new(item, offsets, Arc::new(matches), nulls)?))
 }
 
 fn counts(columns: &[ArrayRef]) -> Result<ArrayRef> {

@@ -9,6 +9,7 @@ use arrow::datatypes::{DataType, Int32Type, Int64Type};
 use datafusion::common::{Result, internal_err};
 use datafusion::logical_expr::ScalarUDF;
 use md5::{Digest, Md5};
+use meridian_types::arrays::escape;
 use meridian_types::sqlstate::INVALID_PARAMETER_VALUE;
 
 use crate::failures::function_error;
@@ -38,6 +39,10 @@ pub(crate) fn functions() -> Vec<Arc<ScalarUDF>> {
         FunctionForm::new(&[Text, Text], FormType::Texts, to_arrays),
         FunctionForm::new(&[Text, Text, Text], FormType::Texts, to_arrays),
     ];
+    static TO_TABLE: &[FunctionForm] = &[
+        FunctionForm::new(&[Text, Text], FormType::Texts, to_sets),
+        FunctionForm::new(&[Text, Text, Text], FormType::Texts, to_sets),
+    ];
     static TO_HEX: &[FunctionForm] =
         &[FunctionForm::new(&[Integer], Text, to_hex), FunctionForm::new(&[BigInt], Text, to_hex)];
     static MD5: &[FunctionForm] = &[
@@ -55,6 +60,7 @@ pub(crate) fn functions() -> Vec<Arc<ScalarUDF>> {
         ("array_to_string", JOIN),
         ("split_part", SPLIT_PART),
         ("string_to_array", TO_ARRAY),
+        ("string_to_table", TO_TABLE),
         ("to_hex", TO_HEX),
         ("md5", MD5),
     ])
@@ -203,6 +209,10 @@ fn split_part<'a>(text: &'a str, delimiter: &str, number: i64) -> Result<&'a str
 }
 
 fn to_arrays(columns: &[ArrayRef]) -> Result<ArrayRef> {
+    Ok(Arc::new(escape(to_sets(columns)?.as_list::<i32>().clone())?))
+}
+
+fn to_sets(columns: &[ArrayRef]) -> Result<ArrayRef> {
     let (texts, delimiters) = (strings_of(&columns[0]), strings_of(&columns[1]));
     let nulls = columns.get(2).map(strings_of);
     let mut arrays = ListBuilder::new(StringBuilder::new());

@@ -4,6 +4,8 @@
 //! The partial state is (value, time). States are merged by the same rule as rows.
 
 use std::cmp::Ordering;
+use std::collections::VecDeque;
+use std::ops::Range;
 use std::sync::Arc;
 
 use arrow::array::{Array, ArrayRef, AsArray, BooleanArray, Int64Array, make_comparator};
@@ -99,6 +101,15 @@ impl AggregateUDFImpl for EndValue {
         }))
     }
 
+    fn create_sliding_accumulator(&self, args: AccumulatorArgs) -> Result<Box<dyn Accumulator>> {
+        if args.is_distinct {
+            return self.accumulator(args);
+        }
+        let (value_type, _) = argument_types(&args)?;
+        let no_value = ScalarValue::try_from(&value_type)?;
+        Ok(Box::new(MovingEnd { end: self.end, no_value, candidates: VecDeque::new(), frame: 0..0, bytes: 0 }))
+    }
+
     fn groups_accumulator_supported(&self, args: AccumulatorArgs) -> bool {
         argument_types(&args).is_ok_and(|(_, time_type)| is_integer_like(&time_type)) && !args.is_distinct
     }
@@ -137,6 +148,11 @@ fn is_integer_like(time_type: &DataType) -> bool {
             | DataType::Timestamp(_, _)
             | DataType::Time64(_)
     )
+}
+
+fn compare_times(one: &ScalarValue, other: &ScalarValue) -> Result<Ordering> {
+    one.partial_cmp(other)
+        .ok_or_else(|| function_error(UNDEFINED_FUNCTION, format!("times of type {} have no order", one.data_type())))
 }
 
 fn integers(times: &ArrayRef) -> Result<Int64Array> {
@@ -178,17 +194,7 @@ impl Accumulator for EndAccumulator {
         let [values, times] = values else { return internal_err!("two columns expected") };
         let Some(row) = self.winner(times)? else { return Ok(()) };
         let time = ScalarValue::try_from_array(times, row)?;
-        let better = match time.partial_cmp(&self.time) {
-            _ if self.time.is_null() => true,
-            Some(order) => self.end.replaces(order),
-            None => {
-                return Err(function_error(
-                    UNDEFINED_FUNCTION,
-                    format!("times of type {} have no order", times.data_type()),
-                ));
-            }
-        };
-        if better {
+        if self.time.is_null() || self.end.replaces(compare_times(&time, &self.time)?) {
             self.value = ScalarValue::try_from_array(values, row)?;
             self.value.compact();
             self.time = time;
@@ -211,6 +217,89 @@ impl Accumulator for EndAccumulator {
 
     fn merge_batch(&mut self, states: &[ArrayRef]) -> Result<()> {
         self.update_batch(states)
+    }
+}
+
+/// The first or last value of a moving frame. A row is forgotten once a later row replaces it, since it leaves earlier.
+#[derive(Debug)]
+struct MovingEnd {
+    end: End,
+    no_value: ScalarValue,
+    /// The rows of the frame that no later row replaces. The oldest is the result.
+    candidates: VecDeque<Candidate>,
+    /// The numbers of the frame's rows, among all that have entered it.
+    frame: Range<usize>,
+    bytes: usize,
+}
+
+#[derive(Debug)]
+struct Candidate {
+    row: usize,
+    value: ScalarValue,
+    time: ScalarValue,
+    bytes: usize,
+}
+
+impl MovingEnd {
+    fn push(&mut self, row: usize, mut value: ScalarValue, mut time: ScalarValue) -> Result<()> {
+        while let Some(last) = self.candidates.back()
+            && self.end.replaces(compare_times(&time, &last.time)?)
+        {
+            self.bytes -= last.bytes;
+            self.candidates.pop_back();
+        }
+
+        value.compact();
+        time.compact();
+        let bytes = value.size() + time.size();
+        self.bytes += bytes;
+        self.candidates.push_back(Candidate { row, value, time, bytes });
+        Ok(())
+    }
+}
+
+impl Accumulator for MovingEnd {
+    fn update_batch(&mut self, columns: &[ArrayRef]) -> Result<()> {
+        let [values, times] = columns else { return internal_err!("two columns expected") };
+        for row in 0..times.len() {
+            let time = ScalarValue::try_from_array(times, row)?;
+            if !time.is_null() {
+                self.push(self.frame.end + row, ScalarValue::try_from_array(values, row)?, time)?;
+            }
+        }
+        self.frame.end += times.len();
+        Ok(())
+    }
+
+    fn retract_batch(&mut self, columns: &[ArrayRef]) -> Result<()> {
+        self.frame.start += columns[0].len();
+        while let Some(first) = self.candidates.front()
+            && first.row < self.frame.start
+        {
+            self.bytes -= first.bytes;
+            self.candidates.pop_front();
+        }
+        Ok(())
+    }
+
+    fn supports_retract_batch(&self) -> bool {
+        true
+    }
+
+    fn evaluate(&mut self) -> Result<ScalarValue> {
+        Ok(self.candidates.front().map_or(&self.no_value, |first| &first.value).clone())
+    }
+
+    fn size(&self) -> usize {
+        size_of_val(self) + self.bytes
+    }
+
+    fn state(&mut self) -> Result<Vec<ScalarValue>> {
+        internal_err!("a window frame has no partial state")
+    }
+
+    fn merge_batch(&mut self, _states: &[ArrayRef]) -> Result<()> {
+        internal_err!("a window frame has no partial state")
     }
 }
 

@@ -43,15 +43,14 @@ pub(crate) fn sent_as(sql_type: &SqlType) -> SqlType {
 }
 
 pub(crate) fn export_as(array: &ArrayRef, sql_type: &SqlType, sent: &SqlType) -> Result<ArrayRef, SqlError> {
-    let array = &without_bounds(array)?;
     let (given, wanted) = (array.data_type(), sent.arrow());
     if given.equals_datatype(&wanted)
         || (given.is_string() && wanted.is_string())
         || (given.is_integer() && wanted.is_integer())
     {
-        return exactly(array, sent);
+        return without_bounds(&exactly(array, sent)?);
     }
-    from_strings(&to_strings(array, sql_type), sent, &FormatSettings::default())
+    without_bounds(&from_strings(&to_strings(array, sql_type), sent, &FormatSettings::default())?)
 }
 
 /// Arrow's lists have no lower bounds, and their type fixes the number of their dimensions.

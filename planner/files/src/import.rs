@@ -13,7 +13,7 @@ use meridian_pgtypes::calendar::{DATE_DAYS_MAX, DATE_INFINITY, DATE_NEG_INFINITY
 use meridian_pgtypes::{ColumnBuilder, FormatSettings, ValueEncoder};
 use meridian_planner_base::error::SqlError;
 use meridian_proto::SqlType;
-use meridian_proto::arrays::{StackingRules, map_elements, stack};
+use meridian_proto::arrays::{StackingRules, escape, map_elements, stack};
 use meridian_proto::nan::CanonicalNan;
 use meridian_proto::sqlstate::{
     DATATYPE_MISMATCH, DATETIME_FIELD_OVERFLOW, NUMERIC_VALUE_OUT_OF_RANGE, PROGRAM_LIMIT_EXCEEDED,
@@ -212,7 +212,7 @@ pub(crate) fn lists(
         }
         _ => array,
     };
-    let outer = array.as_list::<i32>();
+    let outer = &escape(array.as_list::<i32>().clone())?;
     if !is_list(&outer.value_type()) {
         return Ok(Arc::new(map_elements(outer, convert)?));
     }

@@ -12,7 +12,7 @@ use arrow::array::{
 use arrow::buffer::{BooleanBuffer, NullBuffer, OffsetBuffer};
 use arrow::datatypes::{DataType, Field, Fields, IntervalMonthDayNano};
 use meridian_proto::SqlType;
-use meridian_proto::arrays::{ArrayShape, TRAILER_SLOTS_MAX, with_shapes};
+use meridian_proto::arrays::{ArrayShape, TRAILER_SLOTS_MAX, has_shapes, with_shapes};
 use meridian_proto::modifier::TypeModifier;
 use meridian_proto::nan::CanonicalNan;
 use meridian_proto::packed::zoned_time::ZonedTime;
@@ -451,7 +451,8 @@ impl ArrayValues {
         let is_valid = std::mem::take(&mut self.is_valid);
         let nulls = is_valid.contains(&false).then(|| NullBuffer::new(BooleanBuffer::from(is_valid)));
         let lists = ListArray::new(field, OffsetBuffer::new(offsets.into()), elements, nulls);
-        if self.shapes.is_empty() {
+        // Elements that look like a trailer need one of their own.
+        if self.shapes.is_empty() && !has_shapes(&lists) {
             return lists;
         }
 

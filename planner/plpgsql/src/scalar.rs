@@ -9,7 +9,7 @@ use arrow::datatypes::Field;
 use meridian_planner_base::error::SqlError;
 use meridian_planner_catalog::routines::datum::{Datum, DatumType};
 use meridian_proto::SqlType;
-use meridian_proto::arrays::has_shapes;
+use meridian_proto::arrays::{escape, has_shapes};
 use meridian_proto::slices::own_bytes;
 
 use crate::plain::{PlainType, PlainValue};
@@ -191,7 +191,8 @@ impl PlainElements {
     fn make_list(&self) -> ArrayRef {
         let values = self.element_type.make_array(self.values.iter());
         let item = Arc::new(Field::new_list_field(values.data_type().clone(), true));
-        Arc::new(ListArray::new(item, OffsetBuffer::from_lengths([values.len()]), values, None))
+        let list = ListArray::new(item, OffsetBuffer::from_lengths([values.len()]), values, None);
+        Arc::new(escape(list).expect("each plain type has a zero"))
     }
 }
 

@@ -11,7 +11,7 @@ use arrow::datatypes::{DataType, Field};
 use arrow::error::ArrowError;
 
 use super::shape::ArrayShape;
-use super::trailer::{ArrayLayout, has_shapes, trailer_bits};
+use super::trailer::{ArrayLayout, has_shapes, looks_like_trailer, trailer_bits};
 use crate::numeric::encode_digits;
 
 /// Picks the elements of new arrays from columns of one type, which are named by their positions.
@@ -58,7 +58,7 @@ impl<'a> ArraysBuilder<'a> {
 
     pub fn finish_array(&mut self, shape: &ArrayShape) {
         assert_eq!(self.slots.len() - self.start, shape.element_count(), "elements for {shape}");
-        if !shape.is_plain() {
+        if !shape.is_plain() || self.needs_escape() {
             let null = self.sources.len();
             self.slots.extend(trailer_bits(shape).into_iter().rev().map(|bit| (null + usize::from(bit), 0)));
             self.has_trailers = true;
@@ -94,6 +94,13 @@ impl<'a> ArraysBuilder<'a> {
         ListArray::try_new(item, OffsetBuffer::from_lengths(self.lengths), interleave(&sources, &self.slots)?, nulls)
     }
 
+    fn needs_escape(&self) -> bool {
+        let is_valid = |&(source, position): &(usize, usize)| {
+            self.sources.get(source).is_some_and(|values| values.is_valid(position))
+        };
+        looks_like_trailer(self.slots[self.start..].iter().rev().map(is_valid))
+    }
+
     fn finish_row(&mut self, is_valid: bool) {
         self.lengths.push(self.slots.len() - self.start);
         self.is_valid.push(is_valid);
@@ -101,24 +108,40 @@ impl<'a> ArraysBuilder<'a> {
     }
 }
 
-/// Plain arrays with the same elements.
+/// Lists of the elements alone. They are not escaped, so all their slots must be read as elements.
 pub fn flat(lists: &ListArray) -> Result<ListArray, ArrowError> {
     if !has_shapes(lists) {
         return Ok(lists.clone());
     }
-    rebuild(lists, |row| {
-        let elements = ArrayLayout::elements_of(lists, row);
-        ArrayLayout { shape: ArrayShape::plain(elements.len()), elements }
-    })
+
+    let mut builder = ArraysBuilder::new(&[lists.values().as_ref()]);
+    for row in 0..lists.len() {
+        builder.extend(0, ArrayLayout::elements_of(lists, row));
+        builder.finish_row(lists.is_valid(row));
+    }
+    builder.finish()
+}
+
+/// Plain arrays whose elements are all slots of the lists.
+pub fn escape(lists: ListArray) -> Result<ListArray, ArrowError> {
+    if !has_shapes(&lists) {
+        return Ok(lists);
+    }
+    with_shapes(&lists, |row| ArrayShape::plain(lists.value_length(row) as usize))
 }
 
 /// Gives each list of elements its shape.
 pub fn with_shapes(lists: &ListArray, shape_of: impl Fn(usize) -> ArrayShape) -> Result<ListArray, ArrowError> {
     let offsets = lists.value_offsets();
-    rebuild(lists, |row| ArrayLayout {
-        shape: shape_of(row),
-        elements: offsets[row] as usize..offsets[row + 1] as usize,
-    })
+    let mut builder = ArraysBuilder::new(&[lists.values().as_ref()]);
+    for row in 0..lists.len() {
+        if lists.is_null(row) {
+            builder.push_null();
+        } else {
+            builder.push(0, offsets[row] as usize..offsets[row + 1] as usize, &shape_of(row));
+        }
+    }
+    builder.finish()
 }
 
 /// The arrays with other elements in the same shapes. `map` gets no trailer, and no element from outside of a slice.
@@ -138,19 +161,6 @@ pub fn map_elements<E: From<ArrowError>>(
         return Ok(mapped);
     }
     Ok(with_shapes(&mapped, |row| ArrayLayout::of_row(lists, row).shape)?)
-}
-
-fn rebuild(lists: &ListArray, layout_of: impl Fn(usize) -> ArrayLayout) -> Result<ListArray, ArrowError> {
-    let mut builder = ArraysBuilder::new(&[lists.values().as_ref()]);
-    for row in 0..lists.len() {
-        if lists.is_null(row) {
-            builder.push_null();
-        } else {
-            let layout = layout_of(row);
-            builder.push(0, layout.elements, &layout.shape);
-        }
-    }
-    builder.finish()
 }
 
 /// One value without digits, bytes or fields. A numeric without limits is 0, as a decimal is.
@@ -207,6 +217,18 @@ mod tests {
         });
         let texts = cast(&numbers, &DataType::Utf8).unwrap();
         assert_eq!(mapped.unwrap(), mixed(texts.as_ref()));
+    }
+
+    #[test]
+    fn elements_that_look_like_a_trailer_stay_elements() {
+        let mut lists = mixed(&Int32Array::from(vec![1, 2, 3, 4]));
+        // From the second round on, the elements look like an escaped array.
+        for _ in 0..3 {
+            let escaped = escape(lists.clone()).unwrap();
+            assert_eq!(ArrayLayout::of_row(&escaped, 0).shape, ArrayShape::plain(lists.value_length(0) as usize));
+            assert_eq!(flat(&escaped).unwrap(), lists);
+            lists = escaped;
+        }
     }
 
     #[test]

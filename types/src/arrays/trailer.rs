@@ -8,7 +8,7 @@
 //! A number has groups of four bits, the lowest first: three digits, and whether a group follows. A lower bound is its
 //! distance from 1, in zigzag order. The format is stored, and never changes.
 //!
-//! A plain array would be misread if its last 76 elements or more were NULL in just this pattern, for just its length.
+//! The NULLs of a plain array can look like a trailer. Such an array is *escaped*: it gets a trailer of its own.
 
 use std::ops::Range;
 
@@ -23,6 +23,7 @@ const MAGIC_SLOTS: usize = 64;
 const GROUP_DIGITS: usize = 3;
 /// The zigzag form of a lower bound has at most 33 digits.
 const GROUPS_MAX: usize = 11;
+pub const TRAILER_SLOTS_MIN: usize = MAGIC_SLOTS + 3 * (GROUP_DIGITS + 1);
 pub const TRAILER_SLOTS_MAX: usize = MAGIC_SLOTS + (1 + 2 * DIMENSIONS_MAX) * GROUPS_MAX * (GROUP_DIGITS + 1);
 
 /// One array within a column of lists.
@@ -58,7 +59,7 @@ impl ArrayLayout {
     }
 }
 
-/// Whether a column has an array that is not plain.
+/// Whether a column has an array with a trailer.
 #[must_use]
 pub fn has_shapes(column: &dyn Array) -> bool {
     trailers(column).next().is_some()
@@ -67,6 +68,11 @@ pub fn has_shapes(column: &dyn Array) -> bool {
 #[must_use]
 pub fn has_several_dimensions(column: &dyn Array) -> bool {
     trailers(column).any(|shape| shape.dimensions().len() > 1)
+}
+
+/// Whether elements would be read as an array with a trailer. `bits` tell from last to first which are not NULL.
+pub(super) fn looks_like_trailer(mut bits: impl ExactSizeIterator<Item = bool>) -> bool {
+    bits.len() > TRAILER_SLOTS_MIN && read_trailer(&mut bits).is_some()
 }
 
 /// The bits of a shape's trailer, from its last slot to its first.
@@ -93,10 +99,15 @@ fn push_number(bits: &mut Vec<bool>, mut number: u64) {
 }
 
 fn trailers(column: &dyn Array) -> impl Iterator<Item = ArrayShape> {
-    let lists = column.as_list_opt::<i32>().filter(|lists| lists.values().null_count() > 0);
+    let lists = column.as_list_opt::<i32>().filter(|lists| lists.values().null_count() > 0 && has_long_list(lists));
     lists.into_iter().flat_map(|lists| {
         (0..lists.len()).filter_map(move |row| read_shape(slots_of(lists, row), lists.values().nulls()))
     })
+}
+
+/// Whether a list has room for an element and a trailer.
+fn has_long_list(lists: &ListArray) -> bool {
+    lists.value_offsets().windows(2).any(|ends| (ends[1] - ends[0]) as usize > TRAILER_SLOTS_MIN)
 }
 
 /// Arrow may store values below a NULL list.
@@ -106,11 +117,11 @@ fn slots_of(lists: &ListArray, row: usize) -> Range<usize> {
     if lists.is_null(row) { start..start } else { start..offsets[row + 1] as usize }
 }
 
-/// `None` for a plain array.
+/// `None` for an array without a trailer.
 #[inline]
 fn read_shape(slots: Range<usize>, nulls: Option<&NullBuffer>) -> Option<ArrayShape> {
     let nulls = nulls?;
-    if slots.len() <= MAGIC_SLOTS {
+    if slots.len() <= TRAILER_SLOTS_MIN {
         return None;
     }
     read_trailer(&mut slots.rev().map(|slot| nulls.is_valid(slot)))
@@ -130,7 +141,7 @@ fn read_trailer(bits: &mut impl ExactSizeIterator<Item = bool>) -> Option<ArrayS
     }
 
     let shape = ArrayShape::try_new(dimensions).ok()?;
-    (!shape.is_plain() && shape.element_count() == bits.len()).then_some(shape)
+    (!shape.is_empty() && shape.element_count() == bits.len()).then_some(shape)
 }
 
 fn read_number(bits: &mut impl Iterator<Item = bool>) -> Option<i64> {
@@ -174,7 +185,7 @@ mod tests {
         let (least, most) = (i64::from(i32::MIN), i64::from(i32::MAX) - 1);
         for shape in [shape(&[(0, 1)]), shape(&[(1, 70), (1, 3)]), shape(&[(least, 1); 6]), shape(&[(most, 1)])] {
             let (count, trailer) = (shape.element_count(), trailer_bits(&shape));
-            assert!(trailer.len() <= TRAILER_SLOTS_MAX);
+            assert!((TRAILER_SLOTS_MIN..=TRAILER_SLOTS_MAX).contains(&trailer.len()));
             assert_eq!(layout(count, &trailer), ArrayLayout { shape, elements: 0..count });
         }
     }

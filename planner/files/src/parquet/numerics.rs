@@ -8,7 +8,7 @@ use meridian_planner_base::error::SqlError;
 use meridian_proto::SqlType;
 use meridian_proto::sqlstate::NUMERIC_VALUE_OUT_OF_RANGE;
 
-use crate::export::{export_as, sent_as};
+use crate::export::{export_as, sent_as, without_bounds};
 use crate::import::import;
 
 /// Digits of a decimal. Spark and Polars read no wider one, and DuckDB rounds it.
@@ -47,7 +47,7 @@ pub(super) fn convert_numerics(
             ));
         }
     }
-    import(name, &texts, written, &FormatSettings::default())
+    without_bounds(&import(name, &texts, written, &FormatSettings::default())?)
 }
 
 /// The texts of decimals without the zeros that their scale has added.

@@ -122,7 +122,7 @@ fn file_values(array: &ArrayRef, column: &OutputColumn, written: &SqlType) -> Re
     let sql_type = &column.sql_type;
     // A stored composite lacks the NULL fields at its end, and could not be read back without them.
     if sql_type.record().is_some() {
-        return from_strings(&to_strings(&without_bounds(array)?, sql_type), written, &FormatSettings::default());
+        return without_bounds(&from_strings(&to_strings(array, sql_type), written, &FormatSettings::default())?);
     }
     if has_free_numerics(sql_type) {
         return convert_numerics(&column.name, array, sql_type, written);

@@ -14,7 +14,7 @@ use datafusion::logical_expr::{
     Signature, Volatility,
 };
 use meridian_hyperfunctions::string_budget::column_of;
-use meridian_proto::arrays::has_shapes;
+use meridian_proto::arrays::{escape, has_shapes};
 use meridian_proto::slices::{own_bytes, single_row};
 
 use super::closure::ClosureFunction;
@@ -102,8 +102,8 @@ impl FoldState {
         let lists = self.state.as_list::<i32>();
         let known = if lists.is_null(0) { new_empty_array(item.data_type()) } else { lists.value(0) };
         let all = concat(&[&known, &cast(values, item.data_type())?])?;
-        self.state =
-            Arc::new(ListArray::try_new(Arc::clone(item), OffsetBuffer::from_lengths([all.len()]), all, None)?);
+        let list = ListArray::try_new(Arc::clone(item), OffsetBuffer::from_lengths([all.len()]), all, None)?;
+        self.state = Arc::new(escape(list)?);
         Ok(())
     }
 }

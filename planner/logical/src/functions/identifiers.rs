@@ -16,7 +16,7 @@ use meridian_planner_base::error::SqlError;
 use meridian_planner_base::errors::external;
 use meridian_planner_binder::types::DomainTypes;
 use meridian_planner_syntax::name::QualifiedName;
-use meridian_proto::arrays::map_elements;
+use meridian_proto::arrays::{flat, map_elements};
 use meridian_proto::types::RecordType;
 
 /// Looks up catalog objects for a statement.
@@ -185,5 +185,5 @@ fn write_vectors(values: &ArrayRef) -> Result<ArrayRef> {
         let numbers: Vec<_> = numbers.iter().flatten().map(|number| number.to_string()).collect();
         Ok(Some(numbers.join(" ")))
     };
-    Ok(Arc::new(lists.iter().map(text).collect::<Result<StringArray>>()?))
+    Ok(Arc::new(flat(lists)?.iter().map(text).collect::<Result<StringArray>>()?))
 }

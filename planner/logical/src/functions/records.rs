@@ -17,6 +17,7 @@ use meridian_hyperfunctions::string_budget::column_of;
 use meridian_pgtypes::{records as packing, split_record};
 use meridian_planner_base::errors::external;
 use meridian_proto::SqlType;
+use meridian_proto::arrays::escape;
 
 pub(crate) const ROW_OF: &str = "row_of";
 
@@ -199,5 +200,5 @@ fn read(texts: &ArrayRef, count: usize) -> Result<ArrayRef> {
         let fields = |text: &str| split_record(text.as_bytes(), count, false).map(|all| all.into_iter().map(lossy));
         lists.append_option(text.map(fields).transpose().map_err(external)?);
     }
-    Ok(Arc::new(lists.finish()))
+    Ok(Arc::new(escape(lists.finish())?))
 }

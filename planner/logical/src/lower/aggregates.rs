@@ -181,13 +181,6 @@ impl QueryLowering<'_> {
             FunctionImpl::Kernel(name)
                 if call.function.kind == FunctionKind::OrderedSet && !clauses.order.is_empty() =>
             {
-                // These kernels know only plain arrays, both of fractions and as sorted values.
-                for value in &mut values {
-                    let checked = self.plain(value.clone())?;
-                    let sorts = clauses.order.iter_mut().filter(|sort| sort.expr == value.expr);
-                    sorts.for_each(|sort| sort.expr = checked.expr.clone());
-                    *value = checked;
-                }
                 // DataFusion wants the sorted value first.
                 values.rotate_right(1);
                 let order_type = &aggregate.order[0].by.value_type;

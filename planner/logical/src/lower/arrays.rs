@@ -6,6 +6,7 @@ use datafusion::common::ScalarValue;
 use datafusion::logical_expr::Expr;
 use meridian_planner_binder::tree;
 use meridian_planner_binder::types::ExprType;
+use meridian_proto::arrays::TRAILER_SLOTS_MIN;
 
 use super::value::DeclaredType;
 use super::{LoweredExpr, QueryLowering, Result};
@@ -17,18 +18,22 @@ const ACCUMULATED: &str = "array_accumulate";
 impl QueryLowering<'_> {
     /// `ARRAY[...]`
     pub(super) fn array(&mut self, members: &[tree::BoundExpr], declared: DeclaredType<'_>) -> Result<LoweredExpr> {
+        let may_need_escape = members.len() > TRAILER_SLOTS_MIN;
         let values = self.values(members)?;
         let values = self.align(values)?;
         let element = values.first().map_or_else(
             || declared.element().map_or(DataType::Null, DeclaredType::arrow),
             |first| first.data_type.clone(),
         );
-        let list = match values.iter().map(|value| value.literal().cloned()).collect::<Option<Vec<_>>>() {
+        let mut list = match values.iter().map(|value| value.literal().cloned()).collect::<Option<Vec<_>>>() {
             Some(constants) => {
                 LoweredExpr::constant(ScalarValue::List(ScalarValue::new_list(&constants, &element, true)))
             }
             None => self.kernel("make_array", values)?,
         };
+        if may_need_escape {
+            list = self.escaped(list)?;
+        }
 
         if !needs_stacking(&list, declared.value_type) {
             return Ok(list);
@@ -74,6 +79,12 @@ impl QueryLowering<'_> {
         }
         let checked = self.kernel("array_plain", vec![value])?;
         Ok(self.folded_if_known(checked))
+    }
+
+    /// The plain array of all slots of a list that DataFusion has made.
+    fn escaped(&mut self, list: LoweredExpr) -> Result<LoweredExpr> {
+        let array = self.kernel("array_escape", vec![list])?;
+        Ok(self.folded_if_known(array))
     }
 
     /// Released versions flatten arrays of different lengths, as in `flatten(array_agg(tags))`. So none are stacked.
