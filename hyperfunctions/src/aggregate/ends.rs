@@ -463,6 +463,27 @@ mod tests {
     }
 
     #[test]
+    fn a_moving_frame_has_the_end_of_its_rows() {
+        let times = [Some(5), Some(9), None, Some(9), Some(1), Some(1), None, None, None, Some(3), Some(2)];
+        let names: Vec<_> = (0..times.len()).map(|row| row.to_string()).collect();
+        let rows: Vec<_> = names.iter().map(|name| (name != "4").then_some(name.as_str())).zip(times).collect();
+        for end in [End::First, End::Last] {
+            let no_value = ScalarValue::Utf8(None);
+            let mut moving = MovingEnd { end, no_value, candidates: VecDeque::new(), frame: 0..0, bytes: 0 };
+            moving.update_batch(&columns(&rows[..2])).unwrap();
+            for frame in rows.windows(3) {
+                let time = ScalarValue::TimestampMicrosecond(None, None);
+                let mut anew = EndAccumulator { end, value: ScalarValue::Utf8(None), time };
+                anew.update_batch(&columns(frame)).unwrap();
+
+                moving.update_batch(&columns(&frame[2..])).unwrap();
+                assert_eq!(moving.evaluate().unwrap(), anew.evaluate().unwrap(), "{end:?} of {frame:?}");
+                moving.retract_batch(&columns(&frame[..1])).unwrap();
+            }
+        }
+    }
+
+    #[test]
     fn states_merge_as_rows_do() {
         let (mut left, mut right) = (groups(End::Last), groups(End::Last));
         left.update_batch(&columns(&[(Some("a"), Some(1)), (Some("b"), Some(7))]), &[0, 1], None, 3).unwrap();

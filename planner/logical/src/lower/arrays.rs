@@ -3,7 +3,8 @@
 
 use arrow::datatypes::DataType;
 use datafusion::common::ScalarValue;
-use datafusion::logical_expr::Expr;
+use datafusion::logical_expr::{Expr, Operator};
+use meridian_planner_binder::casts::CastContext;
 use meridian_planner_binder::tree;
 use meridian_planner_binder::types::ExprType;
 use meridian_proto::arrays::TRAILER_SLOTS_MIN;
@@ -61,6 +62,17 @@ impl QueryLowering<'_> {
         if matches!(array.element(), DataType::List(_)) { self.kernel("flatten", vec![array]) } else { Ok(array) }
     }
 
+    /// The elements of one of the catalogs' vectors, as an array that begins at 0. A vector is held as a plain array.
+    pub(super) fn numbered_from_zero(&mut self, vector: LoweredExpr) -> Result<LoweredExpr> {
+        self.once(vector, |lowering, vector| {
+            let (zero, one) = (LoweredExpr::constant(0), LoweredExpr::constant(1));
+            let empty = lowering.kernel("array_range", vec![vector.clone(), one.clone(), zero.clone()])?;
+            let last = lowering.kernel("cardinality", vec![vector.clone()])?.with(Operator::Minus, one);
+            let last = last.when(vector.expr.clone().is_not_null(), Some(zero.clone()));
+            lowering.kernel("array_assign_slice", vec![empty, vector, zero, last])
+        })
+    }
+
     /// A call of one of DataFusion's functions that PostgreSQL lacks. They would take a trailer for elements.
     pub(super) fn extension_call(&mut self, name: &str, mut values: Vec<LoweredExpr>) -> Result<LoweredExpr> {
         if let ("flatten", [array @ LoweredExpr { data_type: DataType::List(_), .. }]) = (name, values.as_slice()) {
@@ -97,6 +109,14 @@ impl QueryLowering<'_> {
         let members = self.each(members, |lowering, member| lowering.flattened(member))?;
         self.kernel("flatten", vec![members])
     }
+}
+
+/// Whether an expression converts one of the catalogs' vectors to an array, in this context.
+pub(super) fn is_cast_of_vector(value: &tree::BoundExpr, context: CastContext) -> bool {
+    let tree::ExprKind::Cast(inner, own_context) = &value.node else { return false };
+    *own_context == context
+        && matches!(value.value_type, ExprType::Array(_))
+        && matches!(inner.value_type, ExprType::Catalog(vector) if vector.is_vector())
 }
 
 fn needs_stacking(value: &LoweredExpr, value_type: &ExprType) -> bool {

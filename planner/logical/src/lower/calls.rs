@@ -9,6 +9,7 @@ use datafusion::logical_expr::{Expr, Operator, binary_expr, lit};
 use meridian_hyperfunctions::crate_pattern;
 use meridian_hyperfunctions::numerics::UNLIMITED;
 use meridian_planner_base::error::SqlError;
+use meridian_planner_binder::casts::CastContext;
 use meridian_planner_binder::registry::{
     ComparisonOp, FunctionImpl, FunctionKind, MissingArgument, SpecialFunction, TypePattern, Volatility,
 };
@@ -18,6 +19,7 @@ use meridian_planner_binder::types::ExprType;
 use meridian_planner_syntax::calls::hidden_name;
 use meridian_proto::sqlstate::INSUFFICIENT_PRIVILEGE;
 
+use super::arrays::is_cast_of_vector;
 use super::collations::collation_name_of;
 use super::keys::KeyPurpose;
 use super::keys::operator_of;
@@ -136,6 +138,9 @@ impl QueryLowering<'_> {
             }
             FunctionImpl::Kernel(name) => self.kernel(name, values)?,
             FunctionImpl::Keyed(name) => {
+                if is_cast_of_vector(&call.arguments[0], CastContext::Implicit) {
+                    values[0] = self.numbered_from_zero(values[0].clone())?;
+                }
                 if is_keyed(&call.arguments[0].value_type) {
                     for at in 0..2 {
                         values.push(self.key(values[at].clone(), &call.arguments[at].value_type, KeyPurpose::Part)?);
@@ -157,7 +162,9 @@ impl QueryLowering<'_> {
             }
             FunctionImpl::Sql(..) => return self.body(call, values),
             FunctionImpl::Special(SpecialFunction::Numbered) => {
-                let elements = self.plain(values.remove(0))?;
+                // A slice begins at 1.
+                let whole = self.kernel("trim_array", vec![values.remove(0), LoweredExpr::constant(0)])?;
+                let elements = self.plain(whole)?;
                 let places = self.kernel("array_places", vec![elements.clone()])?;
                 return Ok(vec![elements, self.represent(places, &ExprType::Int4.array().arrow(None))?]);
             }

@@ -7,11 +7,13 @@ use datafusion::logical_expr::{Expr, Operator, lit};
 use meridian_planner_base::catalog_types::CatalogType;
 use meridian_planner_base::error::SqlError;
 use meridian_planner_base::supervision::checkpoint;
+use meridian_planner_binder::casts::CastContext;
 use meridian_planner_binder::registry::{ComparisonOp, SpecialFunction};
 use meridian_planner_binder::tree::{self, ExprKind, IsTest, SublinkKind};
 use meridian_planner_binder::types::ExprType;
 use meridian_proto::packed::PackedType;
 
+use super::arrays::is_cast_of_vector;
 use super::calls::pair;
 use super::casts::is_stable_constant;
 use super::keys::{KeyPurpose, compare_fields};
@@ -89,6 +91,9 @@ impl QueryLowering<'_> {
                     self.infinite_times = known;
                 }
                 let cast = self.cast(lowered, value.as_ref().into(), expr.into())?;
+                if is_cast_of_vector(expr, CastContext::Explicit) {
+                    return self.numbered_from_zero(cast);
+                }
                 let waits = is_stable_constant(value, &expr.value_type) && self.fails_while_planning(&cast);
                 if waits { self.opaque(cast) } else { Ok(cast) }
             }

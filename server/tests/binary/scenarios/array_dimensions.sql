@@ -64,6 +64,13 @@ SELECT DISTINCT ON (grid) grid, time FROM m ORDER BY grid, time;
 SELECT a.time, b.time FROM m a JOIN m b USING (grid) WHERE a.time < b.time;
 SELECT greatest('{{1,2}}'::int[], '{1,2}'), least('{{1,2}}'::int[], '{1,2,-5}'), nullif('{{1}}'::int[], '{1}');
 SELECT grid FROM m INTERSECT SELECT '{{1,2}}';
+SELECT a FROM (VALUES ('[0:1]={1,2}'::int[]), ('{1,2}'), ('[2:3]={1,2}'), ('{{1,2}}'), ('{{1},{2}}'), ('{}'), ('{NULL}'), ('{1,2,NULL}'),
+  ('{1}'), ('[-1:0]={1,2}'), ('[0:0][1:2]={{1,2}}')) v (a) ORDER BY a;
+SELECT a FROM (VALUES ('{""}'::text[]), ('{}'), ('{"",""}'), ('{a}'), ('{a,""}'), ('{ab}'), ('{NULL}'), ('{a,NULL}')) v (a) ORDER BY a;
+SELECT time, max(grid) OVER w, min(notes) FILTER (WHERE time <> 2) OVER w FROM m
+  WINDOW w AS (ORDER BY time ROWS BETWEEN 1 FOLLOWING AND 3 FOLLOWING) ORDER BY time;
+SELECT mode() WITHIN GROUP (ORDER BY grid), percentile_disc(0.3) WITHIN GROUP (ORDER BY grid DESC),
+  percentile_cont('{{0.5},{0.25}}'::float8[]) WITHIN GROUP (ORDER BY time), percentile_disc('[0:1]={1,NULL}'::float8[]) WITHIN GROUP (ORDER BY time) FROM m;
 
 -- Elements.
 SELECT time, 4 = ANY (grid), 0 < ALL (grid), grid @> '{4,1}', grid <@ '{{1,2},{3,4}}', grid && '{0,3}', 'b' LIKE ANY (notes),
@@ -204,12 +211,40 @@ SELECT from_zero(5);
 CREATE FUNCTION rows_of(given int[]) RETURNS SETOF int[] LANGUAGE sql AS 'SELECT given[i:i] FROM generate_subscripts(given, 1) i';
 SELECT * FROM rows_of('{{1,2},{3,4}}') WITH ORDINALITY;
 
+-- The vectors of the catalogs begin at 0.
+SELECT indkey::int2[], (indkey::int2[])[0], indkey::text[], array_position(indkey, 1::int2) FROM pg_index WHERE indrelid = 'boards'::regclass;
+SELECT v::int2[], array_positions(v, 7::int2), 7 = ANY (v) FROM (VALUES (1, '7 8 7'::int2vector), (2, ''), (3, NULL)) t (n, v) ORDER BY n;
+SELECT information_schema._pg_expandarray('[0:1]={7,8}'::int[]);
+
+-- Elements whose NULLs have the pattern that marks the stored shape [0:0].
+CREATE TABLE lookalike AS SELECT place::int, CASE WHEN digit = '1' THEN 5 END AS element
+  FROM string_to_table('10001000100011010010011010001011000111011100000011100100101110010111001001010', NULL) WITH ORDINALITY u (digit, place);
+CREATE TABLE gathered AS SELECT array_agg(element ORDER BY place) AS a, string_agg(coalesce(element::text, 'NULL'), ',' ORDER BY place) AS t
+  FROM lookalike;
+SELECT a, cardinality(a), array_dims(a), a[77], a[76], to_json(a), a::text[], (SELECT count(*) FROM unnest(a)) FROM gathered;
+SELECT ('{' || t || '}')::int[] = a, string_to_array(t, ',', 'NULL') = a::text[], a[:76] || a[77], a[:9] || a[10:] = a, a[:] = a,
+  array_remove(9 || a, 9) = a, array_dims(ARRAY[a]), a < a || 1, (SELECT count(*) FROM string_to_table(t, ',', 'NULL')) FROM gathered;
+SELECT cardinality(ARRAY(SELECT element FROM lookalike ORDER BY place)), jsonb_array_length(jsonb_agg(element ORDER BY place)) FROM lookalike;
+SELECT cardinality(array_agg(element ORDER BY place)), length(jsonb_object_agg(place, element)::text) FROM lookalike GROUP BY place / 100;
+SELECT cardinality(array_agg(element) OVER (ORDER BY place ROWS 80 PRECEDING)) FROM lookalike ORDER BY place DESC LIMIT 1;
+SELECT cardinality(ARRAY[
+  a[1], NULL, NULL, NULL, 5, NULL, NULL, NULL, 5, NULL, NULL, NULL, 5, 5, NULL, 5, NULL, NULL, 5, NULL, NULL, 5, 5,
+  NULL, 5, NULL, NULL, NULL, 5, NULL, 5, 5, NULL, NULL, NULL, 5, 5, 5, NULL, 5, 5, 5, NULL, NULL, NULL, NULL, NULL,
+  NULL, 5, 5, 5, NULL, NULL, 5, NULL, NULL, 5, NULL, 5, 5, 5, NULL, NULL, 5, NULL, 5, 5, 5, NULL, NULL, 5, NULL,
+  NULL, 5, NULL, 5, NULL]) FROM gathered;
+CREATE FUNCTION copied(given int[]) RETURNS int[] LANGUAGE plpgsql AS $$
+DECLARE
+  result int[]; --
+BEGIN
+  FOR i IN 1 .. cardinality(given) LOOP result[i] := given[i]; END LOOP; --
+  RETURN result; --
+END $$;
+SELECT cardinality(copied(a)) FROM gathered;
+
 -- Not in PostgreSQL, or not as there.
 --! SELECT flatten(ARRAY[[1, 2], [3, 4]]), flatten(ARRAY[[1], [2, 3]]), make_array(ARRAY[1], ARRAY[2]);
 --> {1,2,3,4}|{1,2,3}|{{1},{2}}
 --! SELECT flatten(array_agg(grid ORDER BY time)) FROM m WHERE time IN (1, 4);
 --> {1,2,30,4,1,2,3,4}
 --! SELECT array_sum(grid) FROM m;
---> error 0A000
---! SELECT mode() WITHIN GROUP (ORDER BY grid) FROM m;
 --> error 0A000
