@@ -4,14 +4,13 @@
 //! chooses another sample.
 
 use std::collections::BTreeSet;
+use std::hash::{DefaultHasher, Hash, Hasher};
 
 use futures::future::join_all;
 use meridian_planner_base::lexer::Lexer;
 use meridian_planner_syntax::leniency::{SyntaxExtension, with_extensions};
 use meridian_planner_syntax::parse::parse;
 use meridian_planner_syntax::statement::Statement;
-use rand_chacha::ChaCha8Rng;
-use rand_chacha::rand_core::{RngCore, SeedableRng};
 
 use crate::common::{PostgresServer, SqlClient, read_document, repository, sqlstate_of, statements_of};
 
@@ -36,10 +35,8 @@ fn the_manual_lists_each_extension() {
 async fn mutants_are_syntax_errors_here_exactly_if_they_are_in_postgres() {
     let setting = |name: &str| std::env::var(name).ok().map(|value| value.parse::<u64>().unwrap());
     let stride = setting("MUTATION_STRIDE").unwrap_or(USUAL_STRIDE);
-    let mut random = ChaCha8Rng::seed_from_u64(setting("RANDOM_SEED").unwrap_or(1));
-    let statements = scenario_statements();
-    let mutants: Vec<String> =
-        statements.iter().flat_map(|sql| sample_mutants(sql, || random.next_u64().is_multiple_of(stride))).collect();
+    let seed = setting("RANDOM_SEED").unwrap_or(1);
+    let mutants: Vec<String> = scenario_statements().iter().flat_map(|sql| sample_mutants(sql, seed, stride)).collect();
 
     let server = PostgresServer::start_with(&["log_min_messages=panic"]);
     let postgres = server.connect().await;
@@ -63,21 +60,30 @@ fn scenario_statements() -> BTreeSet<String> {
     files.flat_map(|file| statements_of(&std::fs::read_to_string(file.unwrap().path()).unwrap())).collect()
 }
 
-fn sample_mutants(sql: &str, mut is_chosen: impl FnMut() -> bool) -> Vec<String> {
+/// The choice depends on no other statement, so a change of one scenario leaves the rest of the sample as it is.
+fn sample_mutants(sql: &str, seed: u64, stride: u64) -> Vec<String> {
+    let mut of_statement = DefaultHasher::new();
+    (seed, sql).hash(&mut of_statement);
+    let is_chosen = |position: usize, mutation: &str| {
+        let mut hasher = of_statement.clone();
+        (position, mutation).hash(&mut hasher);
+        hasher.finish().is_multiple_of(stride)
+    };
+
     let text = sql.trim_end_matches(';');
     let tokens: Vec<&str> = Lexer::new(text).map(|lexeme| lexeme.text(text)).collect();
 
     let mut mutants = Vec::new();
     for (at, token) in tokens.iter().copied().enumerate() {
         let (before, after) = (&tokens[..at], &tokens[at + 1..]);
-        if is_chosen() {
+        if is_chosen(at, "drop") {
             mutants.push([before, after].concat().join(" "));
         }
-        if is_chosen() {
+        if is_chosen(at, "double") {
             mutants.push([before, &[token, token], after].concat().join(" "));
         }
         if let [next, rest @ ..] = after
-            && is_chosen()
+            && is_chosen(at, "swap")
         {
             mutants.push([before, &[*next, token], rest].concat().join(" "));
         }
