@@ -133,6 +133,13 @@ SELECT typname, typnamespace::regnamespace, typtype, typcategory, typlen, format
 WHERE oid IN ('citext'::regtype, 'citext[]'::regtype) ORDER BY typcategory;
 CREATE TYPE public.citext AS ENUM ();
 --> error 42710
+SELECT a ~<~ b, a ~<=~ b, a ~>~ b, a ~>=~ b, a ~<~ 'B', a::text ~<~ b, a::char(3) ~>=~ b::char(2),
+    citext_pattern_lt(a, b), citext_pattern_le(a, b), citext_pattern_gt(a, b), citext_pattern_ge(a, b), sign(citext_pattern_cmp(a, b)),
+    citext_eq(a, b), citext_ne(a, b), citext_lt(a, b), citext_le(a, b), citext_gt(a, b), citext_ge(a, b), sign(citext_cmp(a, b)),
+    citext_smaller(a, b), citext_larger(a, b)
+FROM (VALUES (1, 'a'::citext, 'B'::citext), (2, 'Ab', 'aB'), (3, 'B', 'a'), (4, NULL, 'a')) v (n, a, b) ORDER BY n;
+SELECT time FROM m WHERE name ~>=~ 'ADA' AND name OPERATOR(public.~<~) 'Bp' ORDER BY 1;
+SELECT 'a' COLLATE "und-x-icu" ~<~ 'B', 'B' ~<~ 'a';
 SET search_path = s;
 SELECT format_type(atttypid, atttypmod) FROM pg_attribute WHERE attrelid = 'm'::regclass AND attnum > 0 ORDER BY attnum;
 DROP EXTENSION citext;
