@@ -1,5 +1,6 @@
 //! The columns that a statement uses, for a role that has privileges on only some of them.
 
+use datafusion::common::ScalarValue;
 use meridian_planner_base::error::SqlError;
 use meridian_planner_syntax::name::QualifiedName;
 use meridian_proto::sqlstate::INSUFFICIENT_PRIVILEGE;
@@ -8,7 +9,8 @@ use super::Binder;
 use super::literals::literal;
 use crate::Result;
 use crate::catalog::ResolvedRelation;
-use crate::tree::{BoundExpr, RelationSource};
+use crate::registry::SpecialFunction;
+use crate::tree::{BoundExpr, ExprKind, RelationSource};
 
 /// The function that stands for a column which the role may not read. No plan can be made with it.
 pub const DENIED_COLUMN: &str = "_denied_column";
@@ -49,5 +51,29 @@ impl<'a> Binder<'a> {
             }
         }
         Ok(())
+    }
+
+    /// Demands the privileges for the columns of an expression that the bound query will not contain.
+    pub(super) fn check_unused(&mut self, value: &BoundExpr) -> Result<()> {
+        let mut denied = None;
+        value.any(&mut |part, _| {
+            denied = denied_relation(part);
+            denied.is_some()
+        });
+        if let Some(relation) = denied {
+            return Err(SqlError::new(INSUFFICIENT_PRIVILEGE, format!("permission denied for {relation}")));
+        }
+
+        self.note_unused_reads(value);
+        Ok(())
+    }
+}
+
+/// The kind and the name of the relation, if an expression stands for a column that the role may not read.
+fn denied_relation(value: &BoundExpr) -> Option<String> {
+    let ExprKind::Call(call) = &value.node else { return None };
+    match (call.function.special(), &call.arguments.first()?.node) {
+        (Some(SpecialFunction::Denied), ExprKind::Constant(ScalarValue::Utf8(relation))) => relation.clone(),
+        _ => None,
     }
 }

@@ -104,6 +104,11 @@ impl Binder<'_> {
                 format!("column notation .{name} applied to type {}, which is not a composite type", record.value_type);
             return Err(SqlError::new(WRONG_OBJECT_TYPE, message).at(record.place));
         };
+        // Of a written row, only the chosen field remains.
+        if matches!(record.node, ExprKind::Row { .. }) {
+            self.check_unused(&record)?;
+        }
+
         let mut found = record_type.fields.iter().enumerate().filter(|(_, field)| field.name == name);
         let error = match (found.next(), found.next(), &record_type.name) {
             (Some((at, field)), None, _) => return Ok(field_at(record, at, field)),

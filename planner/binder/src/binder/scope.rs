@@ -47,6 +47,8 @@ pub(super) struct QueryLevel {
     pub takes_locks: bool,
     /// Whether the query one level below is a LATERAL subquery.
     pub binds_lateral: bool,
+    /// Whether the first relation is the target of a write.
+    pub has_target: bool,
     /// Whether the first relation is the target of an INSERT or a MERGE, whose rows a later step gets as they are.
     pub supplies_target: bool,
     /// Whether the first relation is the table below a written view.

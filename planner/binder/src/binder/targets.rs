@@ -87,6 +87,7 @@ impl Binder<'_> {
             handle,
         };
         let view = self.state().written_view.clone();
+        self.level().has_target = true;
         self.level().supplies_target = true;
         self.level().writes_view = view.is_some();
         let is_only = view.as_ref().map_or(target.is_only, |view| view.is_only);
@@ -123,6 +124,17 @@ impl Binder<'_> {
         let mut positions = Vec::new();
         value.any(&mut |part, depth| note_column(part, depth, TARGET, &mut positions));
         self.note_reads(positions);
+    }
+
+    /// Like [`Self::note_reads_of`], for an expression at any level, and also outside of a write.
+    pub(super) fn note_unused_reads(&mut self, value: &BoundExpr) {
+        let Some(up) = self.levels.iter().rev().position(|level| level.has_target) else { return };
+        let mut positions = Vec::new();
+        value.any(&mut |part, depth| note_column(part, depth + up, TARGET, &mut positions));
+
+        let inner = self.levels.split_off(self.levels.len() - up);
+        self.note_reads(positions);
+        self.levels.extend(inner);
     }
 
     /// `positions` are those in the target's relation, where a view's columns follow those of its table.

@@ -2,7 +2,7 @@
 
 use meridian_planner_base::error::SqlError;
 use meridian_planner_syntax::name::{ident, identifier};
-use meridian_proto::sqlstate::{INVALID_COLUMN_REFERENCE, UNDEFINED_OBJECT, WINDOWING_ERROR};
+use meridian_proto::sqlstate::{INSUFFICIENT_PRIVILEGE, INVALID_COLUMN_REFERENCE, UNDEFINED_OBJECT, WINDOWING_ERROR};
 use sqlparser::ast::{self, NamedWindowExpr, WindowFrameBound, WindowFrameUnits, WindowSpec};
 
 use super::Binder;
@@ -43,11 +43,13 @@ impl Binder<'_> {
         let before = self.level().query.clone();
         for name in self.level().unused_windows.clone() {
             let window = self.named_window(&ident(&name))?;
-            for key in window.partition_by.iter().chain(window.order_by.iter().map(|key| &key.expr)) {
-                // Released versions accept any names here.
-                let _ = self.in_clause(ClauseKind::WindowDefinition, |binder| binder.expr(key));
-            }
+            self.check_unused_window(&window)?;
         }
+        let aggregates = self.level().query.aggregates[before.aggregates.len()..].to_vec();
+        for argument in aggregates.iter().flat_map(BoundAggregate::expressions) {
+            self.check_unused(argument)?;
+        }
+
         let is_grouped =
             |query: &BoundQuery| query.groups.is_some() || query.having.is_some() || !query.aggregates.is_empty();
         let query = &mut self.level().query;
@@ -56,6 +58,21 @@ impl Binder<'_> {
         }
         *query = before;
         self.ignore(true, "an unused window")
+    }
+
+    fn check_unused_window(&mut self, window: &WindowSpec) -> Result<()> {
+        let keys = window.partition_by.iter().chain(window.order_by.iter().map(|key| &key.expr));
+        let bounds = window.window_frame.iter().flat_map(|frame| [Some(&frame.start_bound), frame.end_bound.as_ref()]);
+
+        for written in keys.chain(bounds.flatten().filter_map(offset_of)) {
+            match self.in_clause(ClauseKind::WindowDefinition, |binder| binder.expr(written)) {
+                Ok(value) => self.check_unused(&value)?,
+                Err(error) if error.sqlstate == INSUFFICIENT_PRIVILEGE => return Err(error),
+                // Released versions accept any names here.
+                Err(_) => {}
+            }
+        }
+        Ok(())
     }
 
     fn named_window(&mut self, name: &ast::Ident) -> Result<WindowSpec> {
@@ -191,6 +208,13 @@ impl Binder<'_> {
                 .at(offset.place));
         }
         self.implicit(offset, &wanted)
+    }
+}
+
+fn offset_of(bound: &WindowFrameBound) -> Option<&ast::Expr> {
+    match bound {
+        WindowFrameBound::Preceding(offset) | WindowFrameBound::Following(offset) => offset.as_deref(),
+        WindowFrameBound::CurrentRow => None,
     }
 }
 

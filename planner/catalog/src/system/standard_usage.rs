@@ -29,6 +29,7 @@ const UDT: NameColumns = ["udt_catalog", "udt_schema", "udt_name"];
 
 pub(super) fn rows(catalog: &StatementCatalog, view: &str) -> Option<Vec<NamedRow>> {
     let relations = || of_statement(catalog).into_iter().filter(|relation| may_see(catalog, relation));
+    let owned = || relations().filter(|relation| catalog.actor.owns(&catalog.view.access(relation.oid)));
     let composites = || of_statement(catalog).into_iter().filter(|relation| relation.kind == RelationKind::Composite);
     let part_of = |view: &str, prefixes: &[&str]| {
         let is_kept = |(name, _): &(&str, CatalogValue)| prefixes.iter().any(|prefix| name.starts_with(prefix));
@@ -62,8 +63,8 @@ pub(super) fn rows(catalog: &StatementCatalog, view: &str) -> Option<Vec<NamedRo
         }
         "domain_udt_usage" => part_of("domains", &["domain_catalog", "domain_schema", "domain_name", "udt_"]),
         "column_column_usage" => relations().flat_map(|relation| generated_from(catalog, &relation)).collect(),
-        "view_table_usage" => view_tables(catalog, &relations().filter(RelationRow::has_rows).collect::<Vec<_>>()),
-        "view_column_usage" => view_columns(catalog, &relations().collect::<Vec<_>>()),
+        "view_table_usage" => view_tables(catalog, &owned().filter(RelationRow::has_rows).collect::<Vec<_>>()),
+        "view_column_usage" => view_columns(catalog, &owned().collect::<Vec<_>>()),
         "routine_privileges" | "role_routine_grants" => {
             let of_routine = |object: &SchemaObject, routine: &RoutineDefinition| {
                 let row = [

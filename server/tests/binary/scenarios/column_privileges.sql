@@ -29,6 +29,29 @@ SELECT id, name FROM t ORDER BY id;
 SELECT name FROM t WHERE id = 1 FOR UPDATE;
 SELECT count(*), (SELECT max(name) FROM v) FROM t JOIN other USING (id);
 SELECT a, b FROM t AS x (a, b) ORDER BY 1;
+-- A column needs its privilege even where its value is not used.
+SELECT (ROW(id, pay)).f1 FROM t;
+--> error 42501
+SELECT (t).id FROM t;
+--> error 42501
+SELECT id FROM t WINDOW w AS (ORDER BY pay);
+--> error 42501
+SELECT (SELECT 1 WINDOW w AS (PARTITION BY pay)) FROM t;
+--> error 42501
+SELECT count(*) FROM t WINDOW w AS (ORDER BY max(pay));
+--> error 42501
+SELECT id FROM t WINDOW w AS (ROWS (SELECT max(pay) FROM t) PRECEDING);
+--> error 42501
+UPDATE t SET name = (ROW(name, pay)).f1;
+--> error 42501
+UPDATE t SET name = name RETURNING (t).name;
+--> error 42501
+UPDATE t SET name = (SELECT name WINDOW w AS (ORDER BY pay));
+--> error 42501
+SELECT (ROW(id, name)).f1 FROM t WINDOW w AS (ORDER BY name) ORDER BY 1;
+UPDATE t SET name = (ROW(name, id)).f1;
+SELECT count(*) FROM information_schema.view_column_usage WHERE table_schema = 's';
+SELECT count(*) FROM information_schema.view_table_usage WHERE table_schema = 's';
 SELECT pay FROM t WHERE id = 1;
 --> error 42501
 SELECT * FROM t;
