@@ -17,6 +17,7 @@ mod system_columns;
 mod row_addresses;
 mod variables;
 mod operators;
+mod open_matches;
 mod calls;
 mod procedures;
 mod keyword_calls;
@@ -69,6 +70,7 @@ use sqlparser::ast;
 pub use self::clause::ClauseKind;
 pub(crate) use self::column_privileges::DENIED_COLUMN;
 pub use self::inlining::InlinableFunction;
+pub use self::open_matches::MatchReading;
 use self::parts::StatementState;
 pub use self::procedures::BoundCall;
 use self::scope::QueryLevel;
@@ -123,6 +125,8 @@ pub struct QueryParameters {
     pub string_places: Vec<(SourceLocation, usize)>,
     /// The indexes of those that have met a citext. If there are new ones, the statement must be bound again.
     pub texts: BTreeSet<usize>,
+    /// The reading of `s ~ a || b` in the binding at hand.
+    pub match_reading: MatchReading,
 }
 
 /// The use of a query's columns.
@@ -168,6 +172,8 @@ pub struct Binder<'a> {
     nesting: Nesting,
     /// Whether a query or a view so far has FOR UPDATE or FOR SHARE.
     locks_rows: bool,
+    /// The places of the forms `s ~ a || b` that were read as `(s ~ a) || b`.
+    enclosed_matches: Vec<Option<SourceLocation>>,
     /// Whether the statement has named `ctid` so far.
     has_row_address: bool,
     /// Whether the next relation is that below a written view, whose privileges are checked with the write.
@@ -209,6 +215,7 @@ impl<'a> Binder<'a> {
             last_variable: None,
             nesting: Nesting::default(),
             locks_rows: false,
+            enclosed_matches: Vec::new(),
             has_row_address: false,
             writes_first_relation: false,
             statement: None,
@@ -229,7 +236,8 @@ impl<'a> Binder<'a> {
     pub fn bind_query(mut self, query: &ast::Query, purpose: QueryPurpose<'_>) -> Result<BoundQuery> {
         let bound = self.open_query(query, purpose.clause)?;
         check_query(&bound)?;
-        self.assigned(BoundQuery { locks_rows: self.locks_rows, ..bound }, purpose)
+        let encloses_matches = !self.enclosed_matches.is_empty();
+        self.assigned(BoundQuery { locks_rows: self.locks_rows, encloses_matches, ..bound }, purpose)
     }
 
     pub fn bind_lone_call(mut self, query: &ast::Query) -> Result<Option<SessionFunctionCall>> {
@@ -262,7 +270,8 @@ impl<'a> Binder<'a> {
             Ok(())
         })?;
 
-        self.assigned(query, purpose)
+        let encloses_matches = !self.enclosed_matches.is_empty();
+        self.assigned(BoundQuery { encloses_matches, ..query }, purpose)
     }
 
     /// The type and typmod that a cast or a column names.

@@ -58,6 +58,8 @@ pub struct BoundQuery {
     pub inline_lock: Option<Arc<InlineLock>>,
     /// For a statement's or a view's whole query: whether it has such a clause at any level, or in a view.
     pub locks_rows: bool,
+    /// For a whole query: whether it has the form `s ~ a || b`, and reads that as `(s ~ a) || b`.
+    pub encloses_matches: bool,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq)]

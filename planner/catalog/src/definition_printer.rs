@@ -12,6 +12,7 @@ use meridian_planner_logical::plan::{AssignmentContext, StatementPlanner, is_bui
 use meridian_planner_logical::stored::{DefinitionBinder, ExpressionScope};
 use meridian_planner_syntax::literals::{is_cast_to_text, relation_literals, starts_at};
 use meridian_planner_syntax::name::QualifiedName;
+use meridian_planner_syntax::open_matches::{enclose_matches, extend_patterns, extend_patterns_of_condition};
 use meridian_planner_syntax::own_columns::unqualify_expression;
 use meridian_planner_syntax::printing::sql_text;
 use meridian_planner_syntax::qualifying::{SchemaLookup, qualify};
@@ -78,7 +79,10 @@ impl<'a> DefinitionPrinter<'a> {
 
     /// The condition of a trigger or the default of a parameter. One that needs no change keeps its spelling.
     pub fn routine_expression(&self, text: &str, scope: &ExpressionScope) -> Result<String, SqlError> {
-        let written = parse_routine_expression(text)?;
+        let mut written = parse_routine_expression(text)?;
+        if matches!(scope, ExpressionScope::Trigger(_)) {
+            extend_patterns_of_condition(&mut written);
+        }
         let bound = self.planning.bind_routine_expression(&written, scope);
         // Released versions let a default name an object that is created later.
         if let (Err(error), ExpressionScope::Parameter(_)) = (&bound, scope) {
@@ -190,6 +194,11 @@ impl<'a> DefinitionPrinter<'a> {
             }
         }
         let mut tree = written.clone();
+        if bound.encloses_matches {
+            enclose_matches(&mut tree);
+        } else {
+            extend_patterns(&mut tree);
+        }
         qualify(&mut tree, &SessionSchemas { catalog: self.catalog, calls: routine_calls(bound) }, &literals)?;
         Ok(tree)
     }

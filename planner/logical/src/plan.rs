@@ -198,11 +198,14 @@ impl<'a> StatementPlanner<'a> {
         let before = if parameters.may_grow { Some(parameters.all.clone()) } else { None };
         let text_count = parameters.texts.len();
         parameters.string_places.clear();
-        let bound = bind(Binder::new(&names, &self.environment.format, &mut parameters), &names)?;
+
+        let format = &self.environment.format;
+        let bind_once = |parameters: &mut QueryParameters| bind(Binder::new(&names, format, parameters), &names);
+        let bound = parameters.bind_in_either_reading(bind_once)?;
         if before.is_none_or(|before| before == parameters.all) && parameters.texts.len() == text_count {
             return Ok(bound);
         }
-        bind(Binder::new(&names, &self.environment.format, &mut parameters), &names)
+        parameters.bind_in_either_reading(bind_once)
     }
 
     /// Resolves a query without planning it.

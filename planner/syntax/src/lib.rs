@@ -14,6 +14,7 @@ pub mod tokens;
 pub mod name;
 pub mod extra_nodes;
 pub mod lock_strength;
+pub mod open_matches;
 pub mod printing;
 pub mod recursion_clauses;
 pub mod unbuilt;

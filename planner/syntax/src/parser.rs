@@ -17,6 +17,7 @@ mod calls;
 mod keyword_calls;
 mod windows;
 mod queries;
+mod inner_queries;
 mod limits;
 mod select;
 mod aliases;
@@ -35,6 +36,7 @@ use sqlparser::ast::helpers::attached_token::AttachedToken;
 use sqlparser::keywords::Keyword;
 use sqlparser::tokenizer::{Span, Token};
 
+use self::aliases::JoinWords;
 pub(crate) use self::index_parts::IndexElement;
 pub use self::nodes::has_aggregate_clause;
 use crate::grammar::{SqlGrammar, is_legacy};
@@ -68,6 +70,7 @@ pub(crate) struct Parser<'a> {
     depth: usize,
     /// The position at which the last item of a select list began.
     item_start: Option<usize>,
+    join_words: JoinWords,
 }
 
 /// Reads a part of a client's statement by a rule. The rule must fail if a token is left that cannot follow it.
@@ -96,7 +99,7 @@ fn read_from<'a, T>(
     // In the routines of the first releases, the extensions win.
     let begins_strictly = origin == TextOrigin::Printed || !is_legacy();
     let mut first = Parser::new(cursor.clone(), origin, begins_strictly);
-    let first_error = match rule(&mut first) {
+    let first_error = match first.read_with_join_words(&rule) {
         Err(error) if error.sqlstate == SYNTAX_ERROR => error,
         result => {
             *cursor = first.cursor;
@@ -105,7 +108,7 @@ fn read_from<'a, T>(
     };
 
     let mut second = Parser::new(cursor.clone(), origin, !begins_strictly);
-    match rule(&mut second) {
+    match second.read_with_join_words(&rule) {
         // A misplaced keyword passes for a name, which would move the error away from it.
         Err(error) if error.sqlstate == SYNTAX_ERROR && !second.has_extension => Err(first_error),
         result => {
@@ -131,7 +134,20 @@ impl DerefMut for Parser<'_> {
 
 impl<'a> Parser<'a> {
     fn new(cursor: TokenCursor<'a>, origin: TextOrigin, is_strict: bool) -> Self {
-        Self { cursor, origin, is_strict, has_extension: false, depth: 0, item_start: None }
+        let join_words = JoinWords::default();
+        Self { cursor, origin, is_strict, has_extension: false, depth: 0, item_start: None, join_words }
+    }
+
+    /// Runs a rule, and runs it again if a word that it took for an alias turns out to begin a join.
+    fn read_with_join_words<T>(&mut self, rule: impl Fn(&mut Self) -> Parsed<T>) -> Parsed<T> {
+        let start = self.position();
+        let parsed = rule(self)?;
+        if !self.join_words.find(self.cursor.all_tokens()) {
+            return Ok(parsed);
+        }
+
+        self.move_to(start);
+        rule(self)
     }
 
     /// Whether this reading takes an extension. Ask last, when the tokens are known to be that extension.

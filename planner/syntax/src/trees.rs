@@ -98,6 +98,10 @@ mod tests {
     fn stored_queries_keep_their_meaning() {
         for (text, expected) in [
             ("SELECT id FROM t ANTI JOIN u USING(id)", "SELECT id FROM t ANTI JOIN u USING(id)"),
+            ("SELECT s ~ a || b, s LIKE ANY (a) || b", "SELECT s ~ (a || b), s LIKE ANY ((a) || b)"),
+            ("(SELECT a LIMIT 2) ORDER BY a", "SELECT * FROM (SELECT a LIMIT 2) limited ORDER BY a"),
+            ("((SELECT a LIMIT 2)) OFFSET 1", "SELECT * FROM ((SELECT a LIMIT 2)) limited OFFSET 1"),
+            ("SELECT 1 FROM session_user", "SELECT 1 FROM session_user"),
             ("SELECT INTERVAL span FROM t", "SELECT INTERVAL span FROM t"),
             ("SELECT 1 FROM t WITH (UPDLOCK) FOR JSON AUTO", "SELECT 1 FROM t"),
             ("SELECT 1 FROM a LEFT JOIN b CROSS JOIN c", "SELECT 1 FROM a LEFT JOIN b ON true CROSS JOIN c"),

@@ -138,9 +138,6 @@ impl Binder<'_> {
         written: &ast::Function,
         clauses: &Clauses<'_>,
     ) -> Result<(OverloadArguments, Vec<OrderKey<BoundExpr>>)> {
-        if !written.within_group.is_empty() && !clauses.order.is_empty() {
-            return Err(syntax("cannot use multiple ORDER BY clauses with WITHIN GROUP"));
-        }
         let mut arguments = self.arguments(clauses.arguments)?;
         let order = self.orders(if written.within_group.is_empty() { clauses.order } else { &written.within_group })?;
         if !written.within_group.is_empty() && registry_has_ordered_set(&written.name) {

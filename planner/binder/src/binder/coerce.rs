@@ -25,6 +25,7 @@ impl Binder<'_> {
         context: CastContext,
     ) -> Result<BoundExpr> {
         let place = value.place;
+        self.check_converted_match(&value, to)?;
         if *to == ExprType::Catalog(CatalogType::Regclass) {
             self.check_relation_name(&value)?;
         }

@@ -42,7 +42,7 @@ impl Binder<'_> {
             Syntax::QualifiedWildcard(name, _) => self.starred_row(name),
             Syntax::Value(value) => self.value(&value.value, super::errors::place_of(value.span)),
             Syntax::Nested(inner) => self.expr(inner),
-            Syntax::BinaryOp { left, op, right } => self.binary(left, op, right),
+            Syntax::BinaryOp { left, op, right } => self.operation(written, left, op, right),
             Syntax::UnaryOp { op, expr } => self.unary(*op, expr),
             Syntax::Function(call) => self.function(call),
             Syntax::Cast { kind, expr, data_type, format: None } => self.written_cast(kind, expr, data_type),

@@ -5,12 +5,13 @@ use std::sync::Arc;
 use meridian_planner_base::error::SqlError;
 use meridian_planner_syntax::extra_nodes::{is_only, seed_of};
 use meridian_planner_syntax::name::{QualifiedName, object_name};
-use meridian_proto::sqlstate::{INVALID_OBJECT_DEFINITION, WRONG_OBJECT_TYPE};
+use meridian_proto::sqlstate::{INVALID_OBJECT_DEFINITION, UNDEFINED_TABLE, WRONG_OBJECT_TYPE};
 use sqlparser::ast::{self, TableFactor};
 
 use super::clause::ClauseKind;
 use super::errors::{as_misplaced, foreign_syntax, place_of_name};
 use super::functions_in_from::FunctionSuffix;
+use super::keyword_calls::keyword_of;
 use super::scope::{ScopeItem, rename};
 use super::{Binder, QueryParameters};
 use crate::casts::{CastContext, is_allowed};
@@ -79,6 +80,12 @@ impl Binder<'_> {
                 index_hints: _,
             } => {
                 let found = self.named_relation(&object_name(name)?, is_only(factor), sample.as_ref());
+                let is_missing = found.as_ref().is_err_and(|error| error.sqlstate == UNDEFINED_TABLE);
+                let may_be_function = sample.is_none() && !is_only(factor);
+                if is_missing && may_be_function && keyword_of(name).is_some_and(|word| word == "user") {
+                    return self.user_in_from(alias.as_ref()).map(FromItem::Relation);
+                }
+
                 let (columns, source, readable) = found.map_err(|error| match name.0.as_slice() {
                     [ast::ObjectNamePart::Identifier(word)] => as_misplaced(error, word).at(place_of_name(name)),
                     _ => error.at(place_of_name(name)),

@@ -61,6 +61,12 @@ impl Binder<'_> {
         self.add_functions(object_name(name)?.name, vec![call], suffix)
     }
 
+    /// `FROM user`, where no table has that name. A view stores it as `current_user`, which no later table can hide.
+    pub(super) fn user_in_from(&mut self, alias: Option<&ast::TableAlias>) -> Result<usize> {
+        let call = self.built_in("current_user", Vec::new())?;
+        self.add_functions("user".to_owned(), vec![call], FunctionSuffix { alias, with_ordinality: false })
+    }
+
     /// `unnest(a, b)` is one call for each array.
     pub(super) fn unnest_in_from(&mut self, arrays: &[ast::Expr], suffix: FunctionSuffix<'_>) -> Result<usize> {
         let calls = self.in_clause(ClauseKind::FunctionInFrom, |binder| {

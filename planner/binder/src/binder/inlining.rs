@@ -105,7 +105,9 @@ impl Binder<'_> {
         // An aggregate of parameters alone would belong to their level, and the function's name would mean their row.
         let uses_level = !outer.aggregates.is_empty() || outer.relations[0].has_marker;
         let is_as_declared = body.volatility <= call.function.volatility.min(Volatility::Stable);
-        if uses_level || self.locks_rows || !is_as_declared { None } else { Some(body) }
+        // Only a call tries both readings of `s ~ a || b`.
+        let needs_call = self.locks_rows || !self.enclosed_matches.is_empty();
+        if uses_level || needs_call || !is_as_declared { None } else { Some(body) }
     }
 }
 

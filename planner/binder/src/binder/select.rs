@@ -65,14 +65,14 @@ impl Binder<'_> {
     pub(super) fn select_item(&mut self, item: &SelectItem) -> Result<Vec<(String, BoundExpr)>> {
         match item {
             SelectItem::UnnamedExpr(written) => {
-                let value = self.expr(written)?;
+                let value = self.item_value(written)?;
                 let name = match (written, &value.node) {
                     (ast::Expr::Subquery(_), ExprKind::Subquery(_, query)) => query.names[0].clone(),
                     _ => column_name(written),
                 };
                 Ok(vec![(name, value)])
             }
-            SelectItem::ExprWithAlias { expr, alias } => Ok(vec![(identifier(alias), self.expr(expr)?)]),
+            SelectItem::ExprWithAlias { expr, alias } => Ok(vec![(identifier(alias), self.item_value(expr)?)]),
             SelectItem::QualifiedWildcard(Qualified::ObjectName(name), _) => self.wildcard(name),
             SelectItem::QualifiedWildcard(Qualified::Expr(record), _) => {
                 self.expr(record).and_then(|record| self.fields(&record))
@@ -87,6 +87,12 @@ impl Binder<'_> {
             }
             other @ SelectItem::ExprWithAliases { .. } => Err(foreign_syntax(other)),
         }
+    }
+
+    fn item_value(&mut self, written: &ast::Expr) -> Result<BoundExpr> {
+        let value = self.expr(written)?;
+        self.check_routines_match(&value)?;
+        Ok(value)
     }
 
     pub(super) fn values(&mut self, values: &ast::Values) -> Result<()> {

@@ -39,6 +39,7 @@ impl Binder<'_> {
             binder.add_relation(String::new(), None, Vec::new(), RelationSource::Given)?;
             binder.level().clause = ClauseKind::Argument;
             let value = binder.expr(written).and_then(|value| binder.known(value))?;
+            binder.check_routines_match(&value)?;
             result = value.field("");
             let value = binder.implicit(value, &result.value_type.held_by_routines())?;
             binder.add_target(String::new(), value);

@@ -9,6 +9,32 @@ use crate::grammar::is_legacy;
 use crate::keywords::{WordClass, begins_join, ends_select_list};
 use crate::leniency::SyntaxExtension;
 
+/// Tells whether the word in `t ANTI JOIN` belongs to the join. An alias would hide the name `t`, so PostgreSQL rejects
+/// a statement that qualifies a column by `t` and has no other relation of that name. All fields hold positions.
+#[derive(Default)]
+pub(super) struct JoinWords {
+    /// The words that were read as aliases, and might begin a join.
+    aliases: Vec<usize>,
+    /// The names that were read as the table of a column or of a star.
+    pub qualifiers: Vec<usize>,
+    /// The words that begin a join.
+    found: Vec<usize>,
+}
+
+impl JoinWords {
+    /// Judges the aliases after a reading. Returns whether any of them begins a join.
+    pub(super) fn find(&mut self, tokens: &[TokenWithSpan]) -> bool {
+        let qualifies = |name: usize| self.qualifiers.iter().any(|at| are_same_word(&tokens[*at], &tokens[name]));
+        let hides_qualifier = |word: &usize| {
+            let table = word - 1;
+            qualifies(table) && !qualifies(*word) && count_last_parts(tokens, table) == 1
+        };
+
+        self.found = self.aliases.iter().copied().filter(hides_qualifier).collect();
+        !self.found.is_empty()
+    }
+}
+
 impl Parser<'_> {
     /// `[AS] name [(columns)]`. Only the columns of a function have types in PostgreSQL.
     pub(super) fn table_alias(&mut self, is_of_function: bool) -> Parsed<Option<TableAlias>> {
@@ -23,8 +49,10 @@ impl Parser<'_> {
     /// A word that may begin a join is put in lower case, so that a printed tree tells the alias from the keyword.
     pub(super) fn alias_name(&mut self) -> Parsed<Ident> {
         let is_join_word = matches!(self.keyword(), K::ANTI | K::SEMI | K::GLOBAL);
+        let position = self.position();
         let mut name = self.column_name()?;
         if is_join_word {
+            self.join_words.aliases.push(position);
             name.value.make_ascii_lowercase();
         }
         Ok(name)
@@ -72,22 +100,11 @@ impl Parser<'_> {
         }
     }
 
-    /// Whether the word in `t ANTI JOIN` belongs to the join. An alias would hide the name `t`, so PostgreSQL rejects a
-    /// statement that qualifies a column by `t` and has no other relation of that name.
     fn is_join_word(&self) -> bool {
         if self.origin == TextOrigin::Printed {
             return self.is_printed_keyword();
         }
-        if is_legacy() {
-            return true;
-        }
-
-        let word = self.position();
-        let table = word - 1;
-        let tokens = self.all_tokens();
-        count_mentions(tokens, table, true) > 0
-            && count_mentions(tokens, table, false) == 1
-            && count_mentions(tokens, word, true) == 0
+        is_legacy() || self.join_words.found.contains(&self.position())
     }
 
     /// The number of tokens of the next word, with any list such as `(a, b)` or `(a int)` behind it.
@@ -113,16 +130,17 @@ impl Parser<'_> {
     }
 }
 
-/// How often the word at a position occurs as the qualifier of a column, or else in any other place.
-fn count_mentions(tokens: &[TokenWithSpan], position: usize, as_qualifier: bool) -> usize {
-    let Token::Word(name) = &tokens[position].token else { return 0 };
-    let is_mention =
-        |at: &usize| matches!(&tokens[*at].token, Token::Word(word) if word.value.eq_ignore_ascii_case(&name.value));
-    let is_qualifier = |at: usize| {
-        let is_schema = at > 0 && (is_keyword(&tokens[at - 1], K::FROM) || is_keyword(&tokens[at - 1], K::JOIN));
-        tokens.get(at + 1).is_some_and(|next| next.token == Token::Period) && !is_schema
-    };
-    (0..tokens.len()).filter(is_mention).filter(|at| is_qualifier(*at) == as_qualifier).count()
+/// How often the word at a position occurs without a period behind it, as the name of a relation does.
+fn count_last_parts(tokens: &[TokenWithSpan], position: usize) -> usize {
+    let is_last_part = |at: usize| tokens.get(at + 1).is_none_or(|next| next.token != Token::Period);
+    (0..tokens.len()).filter(|at| are_same_word(&tokens[*at], &tokens[position]) && is_last_part(*at)).count()
+}
+
+fn are_same_word(one: &TokenWithSpan, other: &TokenWithSpan) -> bool {
+    match (&one.token, &other.token) {
+        (Token::Word(one), Token::Word(other)) => one.value.eq_ignore_ascii_case(&other.value),
+        _ => false,
+    }
 }
 
 fn is_keyword(token: &TokenWithSpan, keyword: K) -> bool {

@@ -1,5 +1,7 @@
 //! Calls of functions, aggregates and procedures.
 
+use meridian_planner_base::error::SqlError;
+use meridian_proto::sqlstate::SYNTAX_ERROR;
 use sqlparser::ast::helpers::attached_token::AttachedToken;
 use sqlparser::ast::{
     DuplicateTreatment, Expr, Function, FunctionArg, FunctionArgExpr, FunctionArgOperator, FunctionArgumentClause,
@@ -40,6 +42,7 @@ impl Parser<'_> {
                 parser.expect_keyword(K::BY)?;
                 parser.list(Self::sort_key)
             })?;
+            check_direct_arguments(&call.args)?;
         }
         if self.keyword() == K::FILTER && self.opens_at(1) {
             self.skip(2);
@@ -146,4 +149,19 @@ impl Parser<'_> {
         self.skip(if is_accepted { length } else { 0 });
         is_accepted
     }
+}
+
+/// The arguments before WITHIN GROUP are a plain list.
+fn check_direct_arguments(arguments: &FunctionArguments) -> Parsed<()> {
+    let FunctionArguments::List(list) = arguments else { return Ok(()) };
+    let clause = if !list.clauses.is_empty() {
+        "multiple ORDER BY clauses"
+    } else if list.duplicate_treatment == Some(DuplicateTreatment::Distinct) {
+        "DISTINCT"
+    } else if list.args.iter().any(|argument| variadic_name(argument).is_some()) {
+        "VARIADIC"
+    } else {
+        return Ok(());
+    };
+    Err(SqlError::new(SYNTAX_ERROR, format!("cannot use {clause} with WITHIN GROUP")))
 }

@@ -7,10 +7,11 @@ use sqlparser::keywords::Keyword as K;
 use sqlparser::tokenizer::Token;
 
 use super::nodes::{enclose, new_cast};
-use super::operators::{Precedence, binary_operator, is_match, precedence_of_symbol, prefix_operator};
+use super::operators::{Precedence, binary_operator, precedence_of_symbol, prefix_operator};
 use super::{Parsed, Parser, too_deep};
 use crate::keywords::is_bare_label;
 use crate::leniency::SyntaxExtension;
+use crate::open_matches::extend_pattern;
 use crate::types::has_foreign_schema;
 use crate::unbuilt::unbuilt;
 
@@ -68,6 +69,9 @@ impl Parser<'_> {
 
             let is_qualified = self.keyword() == K::OPERATOR;
             left = self.operation(left, precedence, reach)?;
+            if self.may_be_earlier() {
+                extend_pattern(&mut left);
+            }
             unchained = if is_unchained(&left, precedence) { Some(precedence) } else { None };
 
             // A stored text is read with the precedence that this form had in 0.3.0.
@@ -190,9 +194,7 @@ impl Parser<'_> {
         if self.begins_quantifier() {
             return self.quantified_comparison(left, op, reach);
         }
-        // Released versions take `s ~ a || b` for a match with both parts, which PostgreSQL rejects as a condition.
-        let floor = if is_match(symbol) { Precedence::Pattern } else { precedence };
-        Ok(binary(left, op, self.expression_above(floor, reach)?))
+        Ok(binary(left, op, self.expression_above(precedence, reach)?))
     }
 
     /// Whether a star is the start of an operator such as `*=`, which comes as two tokens.

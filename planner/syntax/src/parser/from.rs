@@ -3,17 +3,17 @@
 use meridian_planner_base::error::SqlError;
 use meridian_proto::sqlstate::{SYNTAX_ERROR, UNDEFINED_OBJECT};
 use sqlparser::ast::{
-    Expr, FunctionArg, FunctionArgExpr, ObjectName, Query, SetExpr, TableAlias, TableFactor, TableSample,
+    Expr, FunctionArg, FunctionArgExpr, Ident, ObjectName, Query, SetExpr, TableAlias, TableFactor, TableSample,
     TableSampleKind, TableSampleMethod, TableSampleModifier, TableSampleQuantity, TableWithJoins,
 };
 use sqlparser::keywords::Keyword as K;
 use sqlparser::tokenizer::Token;
 
 use super::nodes::NamedFactor;
-use super::{Parsed, Parser, stored_markers};
+use super::{Parsed, Parser, TextOrigin, stored_markers};
 use crate::keywords::{WordClass, is_spelled, is_xml_form};
 use crate::leniency::SyntaxExtension;
-use crate::name::object_name;
+use crate::name::{identifier, object_name};
 use crate::unbuilt::unbuilt;
 
 /// The hints of other databases that only choose a plan, or ask for no more locks than each statement takes.
@@ -50,6 +50,9 @@ impl Parser<'_> {
         }
         if self.keyword() == K::ROWS && self.keyword_at(1) == K::FROM && self.opens_at(2) {
             return Err(unbuilt("ROWS FROM"));
+        }
+        if self.begins_value_function() {
+            return self.value_function_factor(is_lateral);
         }
         if is_lateral || (self.keyword() != K::ONLY && self.opens_at(self.name_length())) {
             return self.function_factor(is_lateral);
@@ -212,6 +215,45 @@ impl Parser<'_> {
             return Ok(TableFactor::Function { lateral: true, name, args, with_ordinality, alias });
         }
         Ok(NamedFactor { alias, arguments: Some(args), with_ordinality, ..NamedFactor::default() }.into_node(name))
+    }
+
+    /// Whether a function such as `current_user` comes next. In the texts of earlier releases, the word names a table.
+    fn begins_value_function(&self) -> bool {
+        let is_function = match self.keyword() {
+            K::CURRENT_TIME | K::CURRENT_TIMESTAMP | K::LOCALTIME | K::LOCALTIMESTAMP => {
+                !self.opens_at(1) || matches!(self.token_at(2), Token::Number(..))
+            }
+            K::CURRENT_DATE | K::CURRENT_CATALOG | K::CURRENT_SCHEMA => !self.opens_at(1),
+            K::CURRENT_ROLE | K::CURRENT_USER | K::SESSION_USER => !self.opens_at(1),
+            // The reading with extensions takes this word for the name of a table, as the binder may do otherwise.
+            K::USER => !self.opens_at(1) && self.is_strict,
+            _ => false,
+        };
+        if !is_function || *self.token_at(1) == Token::Period {
+            return false;
+        }
+        if self.origin == TextOrigin::Printed { self.is_printed_keyword() } else { !self.may_be_earlier() }
+    }
+
+    /// The node is that of a call with parentheses, and the quotes make a function's name of the keyword.
+    fn value_function_factor(&mut self, is_lateral: bool) -> Parsed<TableFactor> {
+        let is_user = self.keyword() == K::USER;
+        let word = self.label()?;
+        let mut arguments = Vec::new();
+        if self.opens_at(0) {
+            let digits = self.parenthesized(Self::atom)?;
+            arguments.push(FunctionArg::Unnamed(FunctionArgExpr::Expr(digits)));
+        }
+
+        let name = ObjectName::from(Ident::with_quote_and_span('"', word.span, identifier(&word)));
+        let with_ordinality = self.eat_words(&["with", "ordinality"]);
+        let alias = self.function_alias(&name)?;
+
+        // Programs for earlier releases have tables named `user`, so the binder decides.
+        if is_user && !is_lateral && !with_ordinality {
+            return Ok(NamedFactor { alias, ..NamedFactor::default() }.into_node(word.into()));
+        }
+        Ok(NamedFactor { alias, arguments: Some(arguments), with_ordinality, ..NamedFactor::default() }.into_node(name))
     }
 
     /// Forms such as COALESCE count as functions, as long as they have a plain list of arguments.

@@ -24,9 +24,8 @@ impl Parser<'_> {
             value = Expr::Collate { expr: Box::new(value), collation: self.collation()? };
         }
 
-        let orders_nulls = self.keyword() == K::NULLS && matches!(self.keyword_at(1), K::FIRST | K::LAST);
-        let has_class =
-            matches!(self.token(), Token::Word(word) if WordClass::of(word).names_column()) && !orders_nulls;
+        let is_name = matches!(self.token(), Token::Word(word) if WordClass::of(word).names_column());
+        let has_class = is_name && !self.begins_nulls_order();
         let class = if has_class { Some(self.relation_name()?) } else { None };
         if has_class && self.opens_at(0) {
             self.skip_options()?;

@@ -3,7 +3,7 @@
 use meridian_planner_base::error::SqlError;
 use meridian_proto::sqlstate::SYNTAX_ERROR;
 use sqlparser::ast::{
-    CastKind, Expr, Fetch, LimitClause, LockClause, NonBlock, Offset, OffsetRows, OrderBy, OrderByKind, Query, SetExpr,
+    CastKind, Expr, Fetch, LimitClause, LockClause, NonBlock, Offset, OffsetRows, OrderBy, OrderByKind, Query,
 };
 use sqlparser::keywords::Keyword as K;
 use sqlparser::tokenizer::Token;
@@ -53,10 +53,7 @@ impl Parser<'_> {
         if limit.is_some() || offset.is_some() {
             query.limit_clause = Some(LimitClause::LimitOffset { limit, offset, limit_by: Vec::new() });
         }
-        if repeats_inner_clause(query) {
-            self.require(SyntaxExtension::ClauseOrder)?;
-        }
-        Ok(())
+        self.place_outer_clauses(query)
     }
 
     fn limits(&mut self, limits: &mut RowLimits) -> Parsed<()> {
@@ -188,17 +185,4 @@ impl Parser<'_> {
         }
         Ok(())
     }
-}
-
-/// Whether a query in parentheses has a clause that also follows it. PostgreSQL merges both into one query.
-fn repeats_inner_clause(query: &Query) -> bool {
-    let SetExpr::Query(inner) = &*query.body else { return false };
-    let clauses = |query: &Query| {
-        let (has_limit, has_offset) = match &query.limit_clause {
-            Some(LimitClause::LimitOffset { limit, offset, limit_by: _ }) => (limit.is_some(), offset.is_some()),
-            _ => (false, false),
-        };
-        [query.order_by.is_some(), has_limit || query.fetch.is_some(), has_offset]
-    };
-    clauses(query).into_iter().zip(clauses(inner)).any(|(is_outside, is_inside)| is_outside && is_inside)
 }

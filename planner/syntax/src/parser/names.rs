@@ -37,7 +37,7 @@ impl Parser<'_> {
         let span = self.span();
         let name = match self.token() {
             Token::Word(word) => {
-                if !is_allowed(WordClass::of(word)) {
+                if !is_allowed(WordClass::of(word)) || self.begins_nulls_order() {
                     self.require(SyntaxExtension::ReservedName)?;
                 }
                 word.to_ident(span)
@@ -50,6 +50,11 @@ impl Parser<'_> {
         };
         self.skip(1);
         Ok(name)
+    }
+
+    /// PostgreSQL reads NULLS as a keyword wherever FIRST or LAST follows it.
+    pub(super) fn begins_nulls_order(&self) -> bool {
+        self.keyword() == K::NULLS && matches!(self.keyword_at(1), K::FIRST | K::LAST)
     }
 
     /// `name`, `schema.name` or `database.schema.name`.

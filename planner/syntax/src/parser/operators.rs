@@ -140,18 +140,3 @@ pub(super) fn prefix_operator(symbol: &Token) -> Option<UnaryOperator> {
         _ => return None,
     })
 }
-
-/// Whether an operator matches a text with a pattern.
-pub(super) fn is_match(symbol: &Token) -> bool {
-    matches!(
-        symbol,
-        Token::Tilde
-            | Token::TildeAsterisk
-            | Token::ExclamationMarkTilde
-            | Token::ExclamationMarkTildeAsterisk
-            | Token::DoubleTilde
-            | Token::DoubleTildeAsterisk
-            | Token::ExclamationMarkDoubleTilde
-            | Token::ExclamationMarkDoubleTildeAsterisk
-    )
-}

@@ -2,7 +2,6 @@
 
 use sqlparser::ast::{BinaryOperator, Expr, FunctionArguments, Ident, NormalizationForm, Value};
 use sqlparser::keywords::Keyword as K;
-use sqlparser::tokenizer::Token;
 
 use super::expressions::{ExprReach, binary};
 use super::nodes::{enclose, has_aggregate_clause, into_query, new_call, positional_arguments, without_parentheses};
@@ -147,19 +146,14 @@ impl Parser<'_> {
         self.skip(1);
         if !is_all && !self.is_strict {
             let patterns = self.expression_above(Precedence::Pattern, reach)?;
-            if !matches!(patterns, Expr::Nested(_) | Expr::Subquery(_)) {
-                self.accepts(SyntaxExtension::MissingParentheses);
+            if matches!(patterns, Expr::Nested(_) | Expr::Subquery(_)) {
+                return Ok(patterns);
             }
-            return Ok(patterns);
+            self.accepts(SyntaxExtension::MissingParentheses);
+            return Ok(enclose(patterns));
         }
 
-        let patterns = self.array_or_query()?;
-        // Released versions take the next array for more patterns, as the reading with extensions does.
-        if !is_all && *self.token_at(0) == Token::StringConcat {
-            return Err(self.error());
-        }
-
-        let arguments = match patterns {
+        let arguments = match self.array_or_query()? {
             query @ Expr::Subquery(_) if !is_all => return Ok(query),
             array if !is_all => return Ok(enclose(array)),
             Expr::Subquery(query) => FunctionArguments::Subquery(query),

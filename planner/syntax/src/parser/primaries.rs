@@ -142,6 +142,7 @@ impl Parser<'_> {
         while self.eat(&Token::Period) {
             if self.is(&Token::Mul) {
                 check_column_name(&names, 3)?;
+                self.note_qualifier(2);
                 return Ok(Expr::QualifiedWildcard(ObjectName::from(names), self.attach()));
             }
             if let Some(form) = self.qualified_keyword_form()? {
@@ -154,7 +155,14 @@ impl Parser<'_> {
             return self.call(checked_name(names)?).map(Expr::Function);
         }
         check_column_name(&names, 4)?;
+        self.note_qualifier(3);
         Ok(Expr::CompoundIdentifier(names))
+    }
+
+    /// Notes that the token so many places back names the table of a column.
+    fn note_qualifier(&mut self, behind: usize) {
+        let position = self.position() - behind;
+        self.join_words.qualifiers.push(position);
     }
 
     /// A subquery, a value in parentheses, or a row.

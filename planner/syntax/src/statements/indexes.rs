@@ -7,6 +7,7 @@ use sqlparser::tokenizer::Token;
 
 use crate::leniency::SyntaxExtension;
 use crate::name::{identifier, object_name};
+use crate::open_matches::extend_patterns_of_condition;
 use crate::parser::{IndexElement, Parsed, Parser, TextOrigin, read_all};
 use crate::parts::constraints::WrittenConstraint;
 pub use crate::parts::constraints::{IndexPart, IndexShape};
@@ -75,7 +76,10 @@ fn index_definition(
 
     let nulls_equal = nulls_equal(parser)?;
     skip_storage(parser, &["tablespace"])?;
-    let condition = if parser.eat_word("where") { Some(bare(&parser.expression()?)) } else { None };
+    let mut condition = if parser.eat_word("where") { Some(bare(&parser.expression()?)) } else { None };
+    if let Some(condition) = &mut condition {
+        extend_patterns_of_condition(condition);
+    }
     skip_foreign_options(parser)?;
 
     let parts = elements.into_iter().map(|element| index_part(element, is_unique)).collect();

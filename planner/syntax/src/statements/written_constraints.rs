@@ -19,6 +19,11 @@ use crate::trees::bare;
 
 const INDEX_TABLESPACE: [&str; 3] = ["using", "index", "tablespace"];
 
+struct ConstraintAttributes {
+    timing: ConstraintTiming,
+    has_no_inherit: bool,
+}
+
 /// Whether the next item of a table's list is a constraint.
 pub(super) fn begins_constraint(parser: &Parser) -> bool {
     match parser.keyword() {
@@ -94,7 +99,7 @@ fn check(parser: &mut Parser, name: Option<String>, is_of_table: bool) -> Parsed
     let condition = parser.parenthesized(Parser::expression)?;
     // No table inherits a check.
     parser.eat_words(&["no", "inherit"]);
-    if timing(parser, is_of_table)?.is_deferrable {
+    if attributes(parser, is_of_table)?.timing.is_deferrable {
         return Err(SqlError::unsupported("CHECK constraints cannot be marked DEFERRABLE"));
     }
     Ok(WrittenConstraint::Check { name, condition: Box::new(bare(&condition)) })
@@ -232,20 +237,32 @@ fn key_timing(parser: &mut Parser, is_of_table: bool) -> Parsed<()> {
     Ok(())
 }
 
-/// Reads the attributes at the end of a constraint.
+/// Reads the attributes at the end of a key or a foreign key.
 fn timing(parser: &mut Parser, is_of_table: bool) -> Parsed<ConstraintTiming> {
+    let attributes = attributes(parser, is_of_table)?;
+    if attributes.has_no_inherit {
+        return Err(SqlError::unsupported("only CHECK constraints can be marked NO INHERIT"));
+    }
+    Ok(attributes.timing)
+}
+
+/// Reads the attributes at the end of a constraint, in any order. That of a table may repeat them.
+fn attributes(parser: &mut Parser, is_of_table: bool) -> Parsed<ConstraintAttributes> {
     let mut is_deferrable = None;
     let mut is_deferred = None;
+    let mut has_no_inherit = false;
     loop {
-        if is_deferrable.is_none() && parser.eat_words(&["not", "deferrable"]) {
-            is_deferrable = Some(false);
-        } else if is_deferrable.is_none() && parser.eat_word("deferrable") {
-            is_deferrable = Some(true);
-        } else if is_deferred.is_none() && parser.eat_word("initially") {
-            is_deferred = Some(parser.eat_word("deferred"));
-            if is_deferred == Some(false) {
-                parser.expect_word("immediate")?;
-            }
+        if parser.eat_words(&["not", "deferrable"]) {
+            set_attribute(&mut is_deferrable, false, is_of_table)?;
+        } else if parser.eat_word("deferrable") {
+            set_attribute(&mut is_deferrable, true, is_of_table)?;
+        } else if parser.eat_words(&["initially", "deferred"]) {
+            set_attribute(&mut is_deferred, true, is_of_table)?;
+        } else if parser.eat_word("initially") {
+            parser.expect_word("immediate")?;
+            set_attribute(&mut is_deferred, false, is_of_table)?;
+        } else if is_of_table && parser.eat_words(&["no", "inherit"]) {
+            has_no_inherit = true;
         } else if is_of_table && parser.eat_words(&["not", "valid"]) {
             // Existing rows are checked in spite of it.
             parser.ignore("NOT VALID");
@@ -260,5 +277,15 @@ fn timing(parser: &mut Parser, is_of_table: bool) -> Parsed<ConstraintTiming> {
     if is_deferred && is_deferrable == Some(false) {
         return Err(SqlError::new(SYNTAX_ERROR, "constraint declared INITIALLY DEFERRED must be DEFERRABLE"));
     }
-    Ok(ConstraintTiming { is_deferrable: is_deferrable.unwrap_or(is_deferred), is_deferred })
+    let timing = ConstraintTiming { is_deferrable: is_deferrable.unwrap_or(is_deferred), is_deferred };
+    Ok(ConstraintAttributes { timing, has_no_inherit })
+}
+
+fn set_attribute(attribute: &mut Option<bool>, value: bool, may_repeat: bool) -> Parsed<()> {
+    match attribute.replace(value) {
+        Some(former) if former != value || !may_repeat => {
+            Err(SqlError::new(SYNTAX_ERROR, "conflicting constraint properties"))
+        }
+        _ => Ok(()),
+    }
 }

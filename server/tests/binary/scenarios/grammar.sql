@@ -55,3 +55,52 @@ SELECT * FROM with_only_again ORDER BY id;
 SELECT * FROM with_frame_again ORDER BY id;
 SELECT count(*) FROM with_nothing_again;
 SELECT * FROM with_variadic_again ORDER BY joined;
+
+-- The clauses behind a query in parentheses belong to that query.
+CREATE TABLE five AS SELECT n FROM generate_series(1, 5) n;
+(SELECT n FROM five LIMIT 2) ORDER BY n DESC;
+((SELECT n FROM five LIMIT 2)) ORDER BY -n;
+(SELECT n FROM five ORDER BY n LIMIT 2) OFFSET 1;
+(SELECT n FROM five ORDER BY n FETCH FIRST 2 ROWS ONLY) OFFSET 2;
+((SELECT n FROM five OFFSET 1) LIMIT 2) ORDER BY n DESC;
+(WITH w AS (TABLE five) SELECT n FROM w UNION SELECT 9 LIMIT 2) ORDER BY 1 DESC;
+(SELECT n FROM five LIMIT 1 FOR UPDATE) ORDER BY five.n DESC FOR SHARE;
+SELECT ((SELECT n FROM five LIMIT 1) ORDER BY n DESC), array((VALUES (1), (2), (3) LIMIT 2) ORDER BY 1 DESC);
+CREATE VIEW greatest_two AS (SELECT n FROM five LIMIT 2) ORDER BY n DESC;
+DO $$ BEGIN EXECUTE 'CREATE VIEW greatest_again AS ' || pg_get_viewdef('greatest_two'); END $$;
+SELECT * FROM greatest_two UNION ALL SELECT * FROM greatest_again ORDER BY 1;
+--! (SELECT n FROM five ORDER BY n LIMIT 2) ORDER BY n DESC;
+--> 2; 1
+
+SELECT percentile_disc(0.5 ORDER BY n) WITHIN GROUP (ORDER BY n) FROM five;
+--> error 42601
+SELECT percentile_disc(DISTINCT 0.5) WITHIN GROUP (ORDER BY n) FROM five;
+--> error 42601
+SELECT rank(VARIADIC ARRAY[1]) WITHIN GROUP (ORDER BY n) FROM five;
+--> error 42601
+
+-- The functions without parentheses, in FROM.
+SELECT a = current_user, b = session_user, c = current_role, d = current_catalog, e = current_schema, f = user
+  FROM current_user a, session_user b, current_role c, current_catalog d, current_schema e, user f;
+SELECT "current_date" = current_date, "localtime" = localtime, "user" = user FROM current_date, LATERAL localtime, user;
+SELECT x = current_timestamp(1), n, y = localtimestamp, z = current_time
+  FROM current_timestamp(1) WITH ORDINALITY AS c (x, n), localtimestamp y, current_time z;
+CREATE VIEW who AS SELECT * FROM user, CURRENT_DATE AS today, session_user;
+CREATE VIEW stamp AS SELECT * FROM localtimestamp(0);
+CREATE TABLE "user" (id int); CREATE TABLE "session_user" (id int);
+SELECT "user" = user, today = current_date, "session_user" = session_user, (SELECT count(*) FROM stamp) FROM who;
+SELECT count(*) FROM session_user;
+--! SELECT count(id) FROM user;
+--> 0
+
+-- The attributes of a constraint come in any order.
+ALTER TABLE five ADD CHECK (n > 0) NOT VALID NO INHERIT, ADD CHECK (n < 9) NOT DEFERRABLE NO INHERIT NOT VALID NO INHERIT;
+CREATE TABLE checked (n int, CHECK (n > 0) INITIALLY IMMEDIATE NO INHERIT, UNIQUE (n) NOT DEFERRABLE NOT DEFERRABLE);
+INSERT INTO five VALUES (9);
+--> error 23514
+ALTER TABLE five ADD UNIQUE (n) NO INHERIT;
+--> error 0A000
+ALTER TABLE five ADD UNIQUE (n) DEFERRABLE NOT DEFERRABLE;
+--> error 42601
+ALTER TABLE five ADD m int UNIQUE NOT DEFERRABLE NOT DEFERRABLE;
+--> error 42601

@@ -57,3 +57,18 @@ CREATE FUNCTION json_table(a int) RETURNS int LANGUAGE sql AS 'SELECT a';
 SELECT floor('304', 1), s.floor('304', 2), pg_catalog.floor(1.5), pg_catalog.substr('abc', 2), convert(a, a) FROM json_table(3) a;
 WITH recursive AS (SELECT 1 and, 2 like, 3 collate, 4 select) SELECT * INTO temp FROM recursive;
 SELECT temp.and, temp.like, temp.collate, temp.select FROM temp;
+
+-- A schema with the name of a table qualifies no column, so the word before JOIN is an alias.
+CREATE SCHEMA twin;
+CREATE TABLE twin (id int); CREATE TABLE twin.other (id int);
+INSERT INTO twin VALUES (1), (2); INSERT INTO twin.other VALUES (1);
+CREATE FUNCTION twin.double(n int) RETURNS int LANGUAGE sql AS 'SELECT 2 * n';
+CREATE DOMAIN twin.number AS int;
+SELECT twin.double(id) FROM twin anti JOIN twin.other USING (id);
+SELECT id::twin.number FROM twin anti JOIN (VALUES (1)) v (id) USING (id);
+SELECT twin.double(id) FROM twin anti JOIN (VALUES (1)) v (id) USING (id);
+SELECT twin.other.id, v.id FROM twin anti JOIN (VALUES (1)) v (id) USING (id), twin.other;
+INSERT INTO twin.other SELECT id FROM twin anti JOIN (VALUES (1)) v (id) USING (id) RETURNING id;
+--! SELECT twin.* FROM twin ANTI JOIN twin.other USING (id);
+--> 2
+DROP SCHEMA twin CASCADE;
