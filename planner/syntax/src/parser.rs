@@ -139,7 +139,7 @@ impl<'a> Parser<'a> {
     }
 
     /// Runs a rule, and runs it again if a word that it took for an alias turns out to begin a join.
-    fn read_with_join_words<T>(&mut self, rule: impl Fn(&mut Self) -> Parsed<T>) -> Parsed<T> {
+    fn read_with_join_words<T>(&mut self, rule: &impl Fn(&mut Self) -> Parsed<T>) -> Parsed<T> {
         let start = self.position();
         let parsed = rule(self)?;
         if !self.join_words.find(self.cursor.all_tokens()) {
