@@ -118,7 +118,7 @@ export function createLoader(openQuery) {
     "drop",
     h("b", "", "Drop a file anywhere on the console"),
     muted(
-      "Parquet, CSV, TSV or JSON. Text may be compressed with gzip or zstd. You see the table before it is loaded.",
+      "Parquet, CSV, TSV or JSON. Text may be compressed with gzip, zstd or Brotli. You see the table before the load.",
     ),
     h("button", { onclick: () => picker.click() }, "Choose a file"),
     picker,

@@ -8,6 +8,7 @@
 
 mod options;
 mod encodings;
+mod brotli_reader;
 mod input;
 mod record;
 mod row_batch;
@@ -50,5 +51,5 @@ pub use input::{FilePrefix, InputFile};
 pub use options::{AllowedLoss, ClockChoice, EpochUnit, LoadOptions, TextDialect, parse_zone};
 pub use row_hashes::{RowHashes, RowOverlap};
 pub use rows::{FileCopy, write_escaped};
-pub use table::{TablePlan, pick_chunk_days, quoted, table_name};
+pub use table::{TablePlan, pick_chunk_days, quoted, table_name, without_compression};
 pub use target::{TARGET_COLUMNS, TargetColumn};

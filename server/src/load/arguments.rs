@@ -33,7 +33,7 @@ pub(super) enum ConflictAction {
 
 #[derive(Debug, Args)]
 pub struct LoadArgs {
-    /// Parquet, CSV, TSV, JSON or line protocol; plain, or with gzip or zstd; directories, pipes, or - for stdin
+    /// Parquet, CSV, TSV, JSON or line protocol; plain, or with gzip, zstd or Brotli; directories, pipes, or - (stdin)
     #[arg(value_name = "FILE", required = true)]
     pub(super) files: Vec<PathBuf>,
     /// An access node

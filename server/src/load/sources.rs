@@ -3,7 +3,7 @@
 use std::collections::HashMap;
 use std::path::{Path, PathBuf};
 
-use meridian_planner_files::load::{InputFile, quoted, table_name};
+use meridian_planner_files::load::{InputFile, quoted, table_name, without_compression};
 use meridian_planner_files::path_keys::PathKey;
 use meridian_store::{is_hidden_or_marker, table_format_of};
 
@@ -83,8 +83,7 @@ pub(super) fn plain_path(input: &InputFile) -> String {
     let path = std::path::absolute(&input.name).unwrap_or_else(|_| PathBuf::from(&input.name));
     let directory = path.parent().and_then(|directory| directory.canonicalize().ok()).unwrap_or_default();
     let name = file_name(&path);
-    let plain = name.strip_suffix(".gz").or(name.strip_suffix(".zst")).unwrap_or(&name);
-    directory.join(plain).display().to_string()
+    directory.join(without_compression(&name)).display().to_string()
 }
 
 /// The keys that every argument spells out.

@@ -51,10 +51,11 @@ async fn messy_files_load_like_clean_ones() {
         r#"{"time": 1704448800000, "place": "Z\u00fcrich", "level": 1234.5}"#,
         r#"{"place": "a, b", "time": 1708389000000}"#,
     ];
-    let files: [Vec<u8>; 12] = [
+    let files: [Vec<u8>; 13] = [
         CLEAN.into(),
         gzip.finish().unwrap(),
         zstd::encode_all(CLEAN.as_bytes(), 1).unwrap(),
+        compress_with_brotli(CLEAN),
         format!("\u{feff}{}", CLEAN.replace('\n', "\r\n")).into(),
         format!("\u{feff}{CLEAN}").encode_utf16().flat_map(u16::to_le_bytes).collect(),
         CLEAN.chars().map(|letter| letter as u8).collect(),
@@ -73,7 +74,19 @@ async fn messy_files_load_like_clean_ones() {
     for name in &names {
         assert_eq!(site.sql.rows(&format!("SELECT * FROM {name} ORDER BY 1")).await, CLEAN_ROWS, "{name}");
     }
-    assert_eq!(site.sql.one("SELECT count(*) FROM timescaledb_information.hypertables").await, "12");
+    assert_eq!(site.sql.one("SELECT count(*) FROM timescaledb_information.hypertables").await, "13");
+
+    site.write("levels.csv.br", compress_with_brotli(CLEAN));
+    site.load("levels.csv.br");
+    assert_eq!(site.sql.rows("SELECT * FROM levels ORDER BY 1").await, CLEAN_ROWS);
+    site.write("twice.csv.br", compress_with_brotli(CLEAN).repeat(2));
+    site.assert_fails("twice.csv.br", "Brotli stream is damaged");
+}
+
+fn compress_with_brotli(text: &str) -> Vec<u8> {
+    let mut writer = brotli::CompressorWriter::new(Vec::new(), 4096, 5, 22);
+    writer.write_all(text.as_bytes()).unwrap();
+    writer.into_inner()
 }
 
 #[tokio::test]

@@ -1,4 +1,4 @@
-//! The bytes of a file, decompressed and as UTF-8. Its first bytes decide, never its name.
+//! The bytes of a file, decompressed and as UTF-8. Its bytes decide, and never its name alone.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs::File;
@@ -13,6 +13,7 @@ use flate2::read::MultiGzDecoder;
 use meridian_planner_base::error::SqlError;
 use xxhash_rust::xxh3::Xxh3;
 
+use super::brotli_reader::BrotliReader;
 use super::encodings::find_east_asian;
 use super::options::{LoadOptions, bad_file};
 use crate::path_keys::PathKey;
@@ -37,6 +38,7 @@ pub struct InputFile {
     pub common_keys: Vec<PathKey>,
     /// Whether the bytes are valid UTF-8 as they are, without any decompression.
     is_utf8: bool,
+    is_brotli: bool,
     /// Offset of the current pass over the file.
     pub position: Arc<AtomicU64>,
 }
@@ -80,6 +82,7 @@ impl InputFile {
             keys: Vec::new(),
             common_keys: Vec::new(),
             is_utf8: false,
+            is_brotli: false,
             position,
         };
         input.size_bytes = input.find_size().map_err(|error| input.unreadable(&error))?;
@@ -90,7 +93,23 @@ impl InputFile {
         };
         input.raw().and_then(|raw| for_blocks(raw, read)).map_err(|error| input.unreadable(&error))?;
         let is_utf8 = !check.has_failed && check.unfinished.is_empty();
-        Ok(Self { identity: format!("{:032x}", hash.digest128()), is_utf8, ..input })
+        let is_brotli = input.detect_brotli(is_utf8).map_err(|error| input.unreadable(&error))?;
+        Ok(Self { identity: format!("{:032x}", hash.digest128()), is_utf8: is_utf8 && !is_brotli, is_brotli, ..input })
+    }
+
+    /// Brotli has no magic number, so all of the file must decode. With the extension, a start that decodes is enough,
+    /// and later damage is reported as such.
+    fn detect_brotli(&self, is_utf8: bool) -> io::Result<bool> {
+        let has_extension = self.name.to_lowercase().ends_with(".br");
+        if is_utf8 && !has_extension {
+            return Ok(false);
+        }
+
+        let mut contents = buffered(BrotliReader::new(self.raw()?));
+        if !contents.fill_buf().is_ok_and(|start| !start.is_empty()) {
+            return Ok(false);
+        }
+        Ok(has_extension && !is_utf8 || for_blocks(contents, |_| ()).is_ok())
     }
 
     #[must_use]
@@ -103,7 +122,8 @@ impl InputFile {
     pub fn prefixes(&self, sizes: &BTreeSet<u64>) -> Result<BTreeMap<String, FilePrefix>, SqlError> {
         let read = || -> io::Result<_> {
             let mut raw = self.raw()?;
-            let is_compressed = matches!(raw.fill_buf()?, [0x1f, 0x8b, ..] | [0x28, 0xb5, 0x2f, 0xfd, ..]);
+            let is_compressed =
+                self.is_brotli || matches!(raw.fill_buf()?, [0x1f, 0x8b, ..] | [0x28, 0xb5, 0x2f, 0xfd, ..]);
             let mut prefixes = hash_prefixes(raw, sizes.range(..self.size_bytes).copied())?;
             if is_compressed {
                 prefixes.values_mut().for_each(|prefix| prefix.is_cut = false);
@@ -146,6 +166,10 @@ impl InputFile {
 
     pub fn decompressed(&self) -> io::Result<BufReader<Box<dyn Read + Send>>> {
         let mut raw = self.raw()?;
+        if self.is_brotli {
+            return Ok(buffered(BrotliReader::new(raw)));
+        }
+
         match raw.fill_buf()? {
             [0x1f, 0x8b, ..] => Ok(buffered(MultiGzDecoder::new(raw))),
             [0x28, 0xb5, 0x2f, 0xfd, ..] | [0x50..=0x5f, 0x2a, 0x4d, 0x18, ..] => zstd::Decoder::new(raw).map(buffered),
@@ -168,6 +192,10 @@ impl InputFile {
         if !contents.fill_buf()?.starts_with(b"PAR1\x15") {
             return Ok(None);
         }
+        if self.is_brotli {
+            return Err(io::Error::other("it is a Parquet file within Brotli: decompress it first"));
+        }
+
         let (file, mut magic) = (File::open(&self.path)?, [0; 4]);
         file.read_exact_at(&mut magic, 0)?;
         if magic == *b"PAR1" {

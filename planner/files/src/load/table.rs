@@ -312,8 +312,14 @@ pub fn quoted(name: &str) -> String {
 #[must_use]
 pub fn table_name(file_name: &str) -> String {
     let lower = file_name.to_lowercase();
-    let plain = lower.strip_suffix(".gz").or(lower.strip_suffix(".zst")).unwrap_or(&lower);
+    let plain = without_compression(&lower);
     cut_name(&sql_name(plain.rsplit_once('.').map_or(plain, |(stem, _)| stem))).to_owned()
+}
+
+/// The name of a file without the extension of its compression.
+#[must_use]
+pub fn without_compression(file_name: &str) -> &str {
+    [".gz", ".zst", ".br"].into_iter().find_map(|extension| file_name.strip_suffix(extension)).unwrap_or(file_name)
 }
 
 /// The chunk interval for rows whose times span this many days.
