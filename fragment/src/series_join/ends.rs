@@ -1,5 +1,5 @@
 //! An as-of join needs only one inner row of each series from before its first outer row: the last one. A search for
-//! the ends of series finds these, so the sorted scan reads only the times of the outer rows. The same holds for the
+//! the ends of series finds these, so the inner scan reads only the times of the outer rows. The same holds for the
 //! earliest partners, and the inner rows after the last outer row.
 
 use std::sync::Arc;
@@ -10,7 +10,7 @@ use datafusion::common::{Result, ScalarValue};
 use datafusion::execution::SendableRecordBatchStream;
 use datafusion::execution::memory_pool::MemoryReservation;
 use datafusion::logical_expr::Operator;
-use datafusion::physical_expr::expressions::{BinaryExpr, lit};
+use datafusion::physical_expr::expressions::{BinaryExpr, Column, lit};
 use datafusion::physical_expr::{LexOrdering, PhysicalExpr, PhysicalSortExpr, conjunction};
 use datafusion::physical_plan::ExecutionPlan;
 use datafusion::physical_plan::filter::FilterExec;
@@ -19,6 +19,7 @@ use futures::TryStreamExt;
 use meridian_proto::rows::batch_bytes;
 
 use super::condition::{PartnerChoice, SeriesCondition};
+use super::narrow::with_condition;
 use super::sides::{JoinKeyReader, KeyRuns};
 use crate::choose::choose_scan_strategy;
 use crate::first_rows::{FirstRowsExec, FirstRowsMode};
@@ -64,25 +65,43 @@ impl InnerParts {
 }
 
 /// A fragment for the nearest distant row of each series, in the order of the join. `None` unless `inner` is a sorted
-/// scan whose filters select only series and times.
-pub(super) fn plan_ends(inner: &Plan, on: &SeriesCondition, distant: &Expression) -> Result<Option<Plan>> {
+/// scan whose filters select only series and times, or a scan of plain rows whose table has `table_order`.
+pub(super) fn plan_ends(
+    inner: &Plan,
+    table_order: Option<&SeriesOrder>,
+    on: &SeriesCondition,
+    distant: &Expression,
+) -> Result<Option<Plan>> {
     let (Some(trace), Some(time)) = (trace(inner), &on.time) else { return Ok(None) };
-    let ScanStrategy::Sorted(order) = trace.leaf.strategy() else { return Ok(None) };
-    let Some((last, series)) = order.split_last() else { return Ok(None) };
-    let segment_by = series.iter().map(|by| by.column).collect();
-    let order = SeriesOrder { segment_by, time: Some(last.column), ..SeriesOrder::default() };
-
-    let rows = FilterExec::try_new(Arc::clone(distant), with_sorted_leaf(inner, trace.leaf.unsorted()?)?)?;
     let keys: Vec<Expression> = on.keys.iter().map(|(_, key)| Arc::clone(key)).collect();
     let options = SortOptions { descending: on.partners == PartnerChoice::Latest, nulls_first: false };
-    let nearest = vec![PhysicalSortExpr::new(Arc::clone(time), options)];
-    let series_keys = if keys.is_empty() { vec![lit(true)] } else { keys.clone() };
-    let first: Plan = Arc::new(FirstRowsExec::try_new(FirstRowsMode::Part, series_keys, nearest, Arc::new(rows))?);
-    let Some(ends) = choose_scan_strategy(&first, &order)? else { return Ok(None) };
+    let nearest_of = |rows: Plan| -> Result<Plan> {
+        let nearest = vec![PhysicalSortExpr::new(Arc::clone(time), options)];
+        let series_keys = if keys.is_empty() { vec![lit(true)] } else { keys.clone() };
+        Ok(Arc::new(FirstRowsExec::try_new(FirstRowsMode::Part, series_keys, nearest, rows)?))
+    };
+
+    let ends = match (trace.leaf.strategy(), table_order) {
+        (ScanStrategy::Sorted(order), _) => {
+            let Some((last, series)) = order.split_last() else { return Ok(None) };
+            let segment_by = series.iter().map(|by| by.column).collect();
+            let order = SeriesOrder { segment_by, time: Some(last.column), ..SeriesOrder::default() };
+            let rows = FilterExec::try_new(Arc::clone(distant), with_sorted_leaf(inner, trace.leaf.unsorted()?)?)?;
+            choose_scan_strategy(&nearest_of(Arc::new(rows))?, &order)?
+        }
+        // A shard may not know the functions in a key.
+        (ScanStrategy::Rows, Some(order)) if keys.iter().chain([time]).all(|key| key.is::<Column>()) => {
+            let Some((_, rows)) = with_condition(inner, distant)? else { return Ok(None) };
+            let nearest = nearest_of(rows)?;
+            // Shards that must read all distant rows still spare the gateway their sort.
+            Some(choose_scan_strategy(&nearest, order)?.unwrap_or(nearest))
+        }
+        _ => None,
+    };
 
     let rising = |expr| PhysicalSortExpr::new(expr, SortOptions { descending: false, nulls_first: false });
-    let order = LexOrdering::new(keys.into_iter().chain([Arc::clone(time)]).map(rising));
-    Ok(order.map(|order| Arc::new(SortExec::new(order, ends)) as Plan))
+    let order = LexOrdering::new(keys.iter().chain([time]).cloned().map(rising));
+    Ok(ends.zip(order).map(|(ends, order)| Arc::new(SortExec::new(order, ends)) as Plan))
 }
 
 impl SeriesEnds {

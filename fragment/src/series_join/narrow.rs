@@ -17,7 +17,7 @@ use datafusion::physical_plan::{ChildrenPropertiesMode, ExecutionPlan, ReplaceCh
 use super::condition::{PartnerChoice, SeriesCondition, TimeEdge};
 use super::sides::OuterRows;
 use crate::bound::{ScanBound, bounds_of};
-use crate::scan_strategy::is_exact;
+use crate::scan_strategy::{SeriesOrder, is_exact};
 use crate::trace::{derived, trace, with_leaf};
 
 type Plan = Arc<dyn ExecutionPlan>;
@@ -26,7 +26,8 @@ type Expression = Arc<dyn PhysicalExpr>;
 /// Gives the scan of an inner side another fragment, with the same columns and order. `None` if there is no such scan,
 /// or no other fragment.
 pub type NarrowFn = fn(&Plan, FragmentRewrite<'_>) -> Result<Option<Plan>>;
-pub type FragmentRewrite<'a> = &'a dyn Fn(&Plan) -> Result<Option<Plan>>;
+/// Gets a scan's fragment, and the order of its table's segments if the scan may use strategies.
+pub type FragmentRewrite<'a> = &'a dyn Fn(&Plan, Option<&SeriesOrder>) -> Result<Option<Plan>>;
 
 /// Most keys that a condition lists. Each row group's directory of series is tested against the list.
 const KEYS_MAX: usize = 1024;

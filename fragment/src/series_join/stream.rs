@@ -26,6 +26,7 @@ use super::narrow::{NarrowFn, border_of, border_of_filters, condition_of, condit
 use super::sides::{InnerRows, JoinKeyReader, OuterRows};
 use crate::leaf::{PART_BATCH_ROWS, context_of_part, pause};
 use crate::memory_pool::SERIES_JOIN;
+use crate::scan_strategy::SeriesOrder;
 
 type Plan = Arc<dyn ExecutionPlan>;
 type Expression = Arc<dyn PhysicalExpr>;
@@ -182,10 +183,10 @@ impl SeriesJoinStream {
         narrow: Option<NarrowFn>,
         distant: &Expression,
     ) -> Result<Option<SendableRecordBatchStream>> {
-        let rewrite = |fragment: &Plan| plan_ends(fragment, &self.reader.on, distant);
+        let rewrite = |fragment: &Plan, order: Option<&SeriesOrder>| plan_ends(fragment, order, &self.reader.on, distant);
         let ends = match narrow {
             Some(narrow) => narrow(plan, &rewrite)?,
-            None => rewrite(plan)?,
+            None => rewrite(plan, None)?,
         };
         ends.map(|ends| ends.execute(0, context_of_part(&self.context, &ends, None))).transpose()
     }
@@ -198,7 +199,7 @@ impl SeriesJoinStream {
     ) -> Result<SendableRecordBatchStream> {
         let narrowed = match (condition, narrow) {
             (Some(condition), Some(narrow)) => {
-                let filtered = narrow(plan, &|fragment| Ok(with_condition(fragment, condition)?.map(|both| both.1)))?;
+                let filtered = narrow(plan, &|fragment, _| Ok(with_condition(fragment, condition)?.map(|both| both.1)))?;
                 return filtered.as_ref().unwrap_or(plan).execute(0, Arc::clone(&self.context));
             }
             (Some(condition), None) => with_condition(plan, condition)?,

@@ -6,7 +6,10 @@ use crate::common::{ServerNode, SqlClient};
 const TABLES: &str = "CREATE TABLE m (time int NOT NULL, device int, v int);
     SELECT create_hypertable('m', 'time', chunk_time_interval => 100);
     ALTER TABLE m SET (timescaledb.compress, timescaledb.compress_segmentby = 'device');
-    INSERT INTO m SELECT t, d, t * 20 + d FROM generate_series(0, 3999) t, generate_series(0, 19) d";
+    INSERT INTO m SELECT t, d, t * 20 + d FROM generate_series(0, 3999) t, generate_series(0, 19) d;
+    CREATE TABLE alarms AS SELECT 3990 + d / 2 AS time, d AS device FROM generate_series(0, 19) d";
+const AS_OF_ALARMS: &str = "SELECT r.v FROM alarms a, LATERAL \
+    (SELECT v FROM m WHERE device = a.device AND time <= a.time ORDER BY time DESC LIMIT 1) r";
 const CHUNK_COUNT: u64 = 40;
 const ROW_COUNT: u64 = 80_000;
 
@@ -31,6 +34,7 @@ async fn queries_with_short_answers_read_little() {
     }
 
     for query in [
+        AS_OF_ALARMS,
         "SELECT r.v FROM m a, LATERAL \
          (SELECT v FROM m WHERE device = a.device AND time <= a.time ORDER BY time DESC LIMIT 1) r WHERE a.time >= 3990",
         "SELECT EXISTS (SELECT FROM m a JOIN m b ON a.v = b.v)",
@@ -51,6 +55,24 @@ async fn queries_with_short_answers_read_little() {
         let plan = analyze(&sql, query).await;
         assert!(plan.contains(operator), "{plan}");
     }
+}
+
+/// Chunks that exist before their table's series are committed have no order that a plan could count on.
+#[tokio::test]
+async fn an_as_of_join_of_a_short_time_reads_little_of_unsorted_chunks() {
+    let node = ServerNode::start_with(&["--shards=1"]);
+    let sql = node.connect().await;
+    sql.run(TABLES).await;
+    sql.run("SELECT compress_chunk(c) FROM show_chunks('m') c").await;
+
+    let plan = analyze(&sql, AS_OF_ALARMS).await;
+    assert!(!plan.contains("Merge Scan"), "{plan}");
+    assert!((1..ROW_COUNT / 10).contains(&add_up(&plan, "rows scanned")), "{plan}");
+
+    // The last partner of each device lies many chunks before its alarm.
+    let distant = AS_OF_ALARMS.replace("time <= a.time", "time <= a.time AND time < 1000");
+    assert_eq!(sql.one(&format!("SELECT sum(v) FROM ({distant}) s")).await, "399790");
+    assert_eq!(sql.one(&format!("SELECT sum(v) FROM ({AS_OF_ALARMS}) s")).await, "1597990");
 }
 
 async fn analyze(sql: &SqlClient, query: &str) -> String {

@@ -235,7 +235,8 @@ fn in_one_partition(parts: Plan, order: Option<&LexOrdering>) -> Plan {
 /// The inner side of a join at the gateway, whose shards run another fragment.
 fn narrowed(plan: &Plan, rewrite: FragmentRewrite<'_>) -> Result<Option<Plan>> {
     if let Some(scan) = plan.downcast_ref::<RemoteScanExec>() {
-        let Some(fragment) = rewrite(scan.fragment())? else { return Ok(None) };
+        let order = scan.uses_scan_strategies().then(|| order_of(scan.table(), scan.targets()));
+        let Some(fragment) = rewrite(scan.fragment(), order.as_ref())? else { return Ok(None) };
         return Ok(Some(Arc::new(scan.in_place(for_shards(&fragment)?)?)));
     }
     match (&plan.children()[..], plan.name(), plan.fetch()) {

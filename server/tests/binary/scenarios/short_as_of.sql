@@ -70,3 +70,12 @@ SELECT count(*), count(q.n), sum(t.n::bigint * q.n) FROM trades t LEFT JOIN LATE
   SELECT n FROM m q WHERE q.device = t.device AND q.time <= t.time ORDER BY q.time DESC LIMIT 1) q ON true WHERE t.n = 300;
 SELECT count(*), count(q.n), sum(t.n::bigint * q.n) FROM trades t LEFT JOIN LATERAL (
   SELECT n FROM m q WHERE q.device = t.device AND q.time <= t.time ORDER BY q.time DESC LIMIT 1) q ON true WHERE t.time > '2024-01-05 12:00Z';
+-- The gateway must sort the inner rows of a table without series. A few outer rows bound them all the same.
+CREATE TABLE unsorted (LIKE m);
+--! SELECT created FROM create_hypertable('unsorted', 'time', chunk_time_interval => INTERVAL '1 day');
+INSERT INTO unsorted SELECT * FROM m;
+CREATE TABLE alarms AS SELECT * FROM trades WHERE time BETWEEN '2024-01-03Z' AND '2024-01-03 01:00Z';
+SELECT count(*), count(q.n), sum(t.n::bigint * q.n) FROM alarms t LEFT JOIN LATERAL (
+  SELECT n FROM unsorted q WHERE q.device = t.device AND q.time <= t.time AND q.n % 5 = 0 ORDER BY q.time DESC LIMIT 1) q ON true;
+SELECT count(*), count(q.n), sum(t.n::bigint * q.n) FROM alarms t LEFT JOIN LATERAL (
+  SELECT n FROM unsorted q WHERE q.device = t.device AND q.time > t.time ORDER BY q.time LIMIT 1) q ON true;
