@@ -6,7 +6,7 @@ use arrow::datatypes::{DataType, FieldRef};
 use datafusion::common::ScalarValue;
 use datafusion::logical_expr::function::WindowUDFFieldArgs;
 use datafusion::logical_expr::{
-    LogicalPlan, LogicalPlanBuilder, WindowFrame, WindowFrameBound, WindowFrameUnits, WindowFunctionDefinition,
+    Expr, LogicalPlan, LogicalPlanBuilder, Window, WindowFrame, WindowFrameBound, WindowFrameUnits, WindowFunctionDefinition,
     WindowUDF,
 };
 use meridian_fragment::has_time_offset;
@@ -237,10 +237,32 @@ impl QueryLowering<'_> {
     }
 }
 
+/// Windows with longer sort keys come first, so one without an order sees the rows as the others have sorted them.
 pub(super) fn windowed(plan: LogicalPlan, sink: AggregateCalls) -> Result<LogicalPlan> {
-    let plan =
-        if sink.calls.is_empty() { plan } else { keep_order(LogicalPlanBuilder::window_plan(plan, sink.calls)?)? };
-    Ok(LogicalPlanBuilder::window_plan(plan, sink.calls_over_time)?)
+    let over_time: Vec<String> = sink.calls_over_time.iter().map(|call| call.schema_name().to_string()).collect();
+    let calls: Vec<Expr> = sink.calls.into_iter().chain(sink.calls_over_time).collect();
+    if calls.is_empty() {
+        return Ok(plan);
+    }
+
+    let plan = LogicalPlanBuilder::window_plan(plan, calls)?;
+    let plan = if over_time.is_empty() { plan } else { separate_calls(plan, &over_time)? };
+    Ok(keep_order(plan)?)
+}
+
+/// Moves the calls with these names into operators of their own, each right above the other calls with its order.
+fn separate_calls(plan: LogicalPlan, names: &[String]) -> Result<LogicalPlan> {
+    let LogicalPlan::Window(window) = plan else { return Ok(plan) };
+    let is_named = |call: &Expr| names.contains(&call.schema_name().to_string());
+    let (named, others): (Vec<Expr>, Vec<Expr>) = window.window_expr.into_iter().partition(is_named);
+
+    let mut plan = separate_calls(Arc::unwrap_or_clone(window.input), names)?;
+    for calls in [others, named] {
+        if !calls.is_empty() {
+            plan = LogicalPlan::Window(Window::try_new(calls, Arc::new(plan))?);
+        }
+    }
+    Ok(plan)
 }
 
 fn is_computed(value: &LoweredExpr) -> bool {

@@ -78,3 +78,18 @@ SELECT string_agg((SELECT name FROM letters WHERE id = g), ''), string_agg(g::te
 SELECT max(nullif(g, 1)) OVER (ORDER BY g) FROM generate_series(1, 4) g ORDER BY 1;
 SELECT min(nullif(-g, -1)) OVER (ORDER BY g) FROM generate_series(1, 4) g ORDER BY 1 DESC NULLS LAST;
 SELECT k, max(nullif(g, 1)) OVER (PARTITION BY k ORDER BY g) FROM generate_series(1, 2) k, generate_series(1, 3) g ORDER BY 1, 2;
+-- A window without an order sees the rows as a window with a frame of time has sorted them.
+CREATE TABLE shuffled AS SELECT date '2024-01-01' + n AS day, n FROM unnest(ARRAY[3, 1, 4, 2]) n;
+SELECT n, row_number() OVER (), sum(n) OVER (ORDER BY day RANGE '1 day' PRECEDING) FROM shuffled;
+SELECT n, lag(n) OVER (PARTITION BY n % 2), sum(n) OVER (PARTITION BY n % 2 ORDER BY day RANGE '2 days' PRECEDING) FROM shuffled ORDER BY n;
+-- VALUES keeps its order, whatever its rows compute.
+VALUES (1), ((SELECT 2)), (3), ((SELECT max(n) FROM shuffled)), (5);
+SELECT x * 2 FROM (VALUES (1), (2 + (random() * 0)::int), (3), ((SELECT count(*) FROM shuffled)), (5)) v (x) WHERE x <> 3;
+-- Of equal values, a window's extreme is the last one. That of GREATEST and LEAST is the first.
+CREATE TABLE ties (id int, n numeric, span interval, zero float8);
+INSERT INTO ties VALUES (1, 1.0, '1 day', 0), (2, 1.000, '24 hours', '-0'), (3, 1.00, '1 day', 0), (4, 1, '1 day', '-0'), (5, 1.0, '24 hours', 0);
+SELECT min(n) OVER w, max(n) OVER w, min(span) OVER w, max(span) OVER w, min(zero) OVER w, max(zero) OVER w FROM ties WINDOW w AS (ORDER BY id) ORDER BY id;
+SELECT min(n) OVER w, max(n) OVER w, min(span) OVER w, max(zero) OVER w FROM ties WINDOW w AS (ORDER BY id ROWS 2 PRECEDING) ORDER BY id;
+SELECT min(n) OVER w, max(n) OVER w, max(span) OVER w FROM ties WINDOW w AS (ORDER BY id GROUPS 1 PRECEDING) ORDER BY id;
+SELECT max(n) OVER (ORDER BY id), min(span) OVER (ORDER BY id), rank() OVER (ORDER BY id DESC) FROM ties ORDER BY id;
+SELECT greatest(1.00, n), least(n, NULL, 1.00), greatest(n, id / 2.0) FROM ties ORDER BY id;
