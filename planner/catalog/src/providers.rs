@@ -28,6 +28,7 @@ use sqlparser::ast;
 
 use crate::maintenance;
 use crate::relation::TableOrChunk;
+use crate::routines::callee::RoutineCandidate;
 use crate::routines::function::{FunctionHost, described, kernel_of};
 use crate::statement_catalog::{StatementCatalog, select_shown_columns};
 use crate::system::{PG_CATALOG, StatementObjects, is_system_name, system_table};
@@ -190,6 +191,10 @@ impl RelationProvider for StatementCatalog {
         environment: &Arc<StatementEnvironment>,
     ) -> Result<Arc<ScalarUDF>, SqlError> {
         kernel_of(call, self, environment)
+    }
+
+    fn check_routine_call(&self, call: &ResolvedCall, environment: &StatementEnvironment) -> Result<(), SqlError> {
+        self.check_call(&RoutineCandidate::of_call(call)?.callee, &environment.user)
     }
 
     fn inlinable_function(&self, call: &ResolvedCall, environment: &StatementEnvironment) -> Option<InlinableFunction> {

@@ -229,6 +229,11 @@ impl RelationProvider for GenericCatalog {
         self.call_late(&kernel, LateKernel::Routine { scopes: self.scopes.clone(), call: call.clone() })
     }
 
+    /// A plan with a denied call is not cached, since a cached plan is not checked again.
+    fn check_routine_call(&self, call: &ResolvedCall, environment: &StatementEnvironment) -> Result<(), SqlError> {
+        self.catalog.check_routine_call(call, environment).map_err(|rejection| self.refuse(rejection.message))
+    }
+
     /// The lookup of the function's name has recorded its definition, and whether the role may call it.
     fn inlinable_function(&self, call: &ResolvedCall, environment: &StatementEnvironment) -> Option<InlinableFunction> {
         self.catalog.inlinable_function(call, environment)

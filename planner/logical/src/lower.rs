@@ -69,6 +69,7 @@ use self::infinities::InfiniteTimes;
 pub(crate) use self::kernels::derive;
 pub(crate) use self::select::calls_routine;
 pub(crate) use self::value::LoweredExpr;
+use crate::rules::denied_calls::DeniedCall;
 use crate::functions::session::SessionInput;
 use crate::generic_plan::GenericPlanBuilder;
 use crate::passes::SpecialCalls;
@@ -133,6 +134,8 @@ pub(crate) struct QueryLowering<'a> {
     ignores_order: bool,
     /// The functions whose bodies are being lowered, the innermost last.
     inlined_functions: Vec<Arc<FunctionOverload>>,
+    /// The calls so far of routines for which the role lacks a privilege.
+    pub denied_calls: Vec<DeniedCall>,
     /// Number of the bodies that have been bound so far.
     inlined_count: usize,
     /// Whether a lazy plan would differ in a way that the operators of this one do not show.
@@ -233,6 +236,7 @@ impl<'a> QueryLowering<'a> {
             has_acting_routine: false,
             ignores_order: false,
             inlined_functions: Vec::new(),
+            denied_calls: Vec::new(),
             inlined_count: 0,
             is_speculative: false,
             may_overflow: false,

@@ -31,6 +31,7 @@ use meridian_proto::schema::Column;
 use parking_lot::Mutex;
 use sqlparser::ast;
 
+use crate::rules::denied_calls::{DeniedCall, check_calls};
 use crate::expansion::check_size;
 use crate::functions::{session, simplified};
 use crate::generic_plan::GenericPlanBuilder;
@@ -64,6 +65,7 @@ pub struct UnoptimizedPlan {
     pub locks_rows: bool,
     pub hazards: PlanHazards,
     calls: SpecialCalls,
+    denied_calls: Vec<DeniedCall>,
 }
 
 /// An expression over single rows, ready to be compiled.
@@ -259,10 +261,13 @@ impl<'a> StatementPlanner<'a> {
             locks_rows: false,
             hazards,
             calls: SpecialCalls { stream_rows: lowering.streams_rows, ..lowering.special_calls() },
+            denied_calls: lowering.denied_calls.clone(),
         })
     }
 
     pub fn optimize(&self, planned: UnoptimizedPlan) -> Result<LogicalPlan, SqlError> {
+        check_calls(&planned.plan, &planned.denied_calls, self.base)?;
+
         let mut plan = optimize(planned.plan, self.base, planned.calls)?;
         let evaluation = self.environment.evaluation.get();
         if planned.calls.grow_batches {

@@ -70,6 +70,9 @@ pub trait RelationProvider: Send + Sync {
     fn routine(&self, call: &ResolvedCall, environment: &Arc<StatementEnvironment>)
     -> Result<Arc<ScalarUDF>, SqlError>;
 
+    /// Checks that the statement's role may make a call of one of [`Self::user_functions`].
+    fn check_routine_call(&self, call: &ResolvedCall, environment: &StatementEnvironment) -> Result<(), SqlError>;
+
     /// The definition of one of [`Self::user_functions`], if a plan may contain its query in the place of a call.
     fn inlinable_function(&self, call: &ResolvedCall, environment: &StatementEnvironment) -> Option<InlinableFunction>;
 

@@ -29,3 +29,4 @@ pub(crate) mod lateral_sets;
 pub(crate) mod subqueries;
 pub(crate) mod wide_outputs;
 pub(crate) mod column_copies;
+pub(crate) mod denied_calls;

@@ -98,6 +98,10 @@ impl ClosureFunction {
         if let Expr::ScalarFunction(call) = expr { call.func.inner().downcast_ref() } else { None }
     }
 
+    pub(crate) fn body(&self) -> &Expr {
+        &self.body
+    }
+
     fn row_by_row(&self, columns: &[ArrayRef]) -> Result<ArrayRef> {
         let _serial = self.serial.try_lock().or_else(|_| block_on(self.serial.lock())).map_err(external)?;
         let mut results = vec![new_empty_array(&self.body_type)];

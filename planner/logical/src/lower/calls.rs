@@ -29,6 +29,7 @@ use super::value::DeclaredType;
 use super::verbatim::BUILT;
 use super::wire_types::oid_of;
 use super::{Frame, LoweredExpr, QueryLowering, Result, lost};
+use crate::rules::denied_calls::DeniedCall;
 
 /// Most digits after the point for which a rounded decimal stays a decimal.
 const SCALE_MAX: i32 = 18;
@@ -222,6 +223,10 @@ impl QueryLowering<'_> {
             }
             _ => self.catalog().routine(call, self.statement.environment)?,
         };
+        if let Err(rejection) = self.catalog().check_routine_call(call, self.statement.environment) {
+            self.denied_calls.push(DeniedCall { kernel: Arc::clone(&kernel), rejection });
+        }
+
         let value = self.invoke(&kernel, values)?;
         self.cast(value, DeclaredType::plain(&result.held_by_routines()), DeclaredType::plain(result))
     }
