@@ -64,3 +64,9 @@ EXECUTE with_json('{"a" : [ 1 ]}');
 --! SELECT json_build_object('b', 1) || '{"a":2}', '[0]' || to_json(1);
 --> {"a": 2, "b": 1}|[0, 1]
 SELECT to_json(1) || ',', '{' || to_json('a'::text);
+-- Only ASCII's spaces may precede an index in a path, and nothing may follow it.
+SELECT step, '[1, 2]'::jsonb #> ARRAY[step], '[1, 2]'::json #> ARRAY[step], ('[1, 2]'::jsonb)[step] FROM unnest(ARRAY['1 ', ' 1', '+1', U&'\00a01']) step;
+SELECT jsonb_set('[1, 2]', '{"1 "}', '3');
+--> error 22P02
+CREATE TABLE spaced AS SELECT '{}'::jsonb AS j;
+UPDATE spaced SET j['a']['1 '] = '3' RETURNING j;

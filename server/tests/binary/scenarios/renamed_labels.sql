@@ -52,3 +52,15 @@ ALTER TYPE mood RENAME VALUE 'sad' TO 'glad';
 --! CREATE MATERIALIZED VIEW kept AS SELECT mood FROM m;
 --! ALTER TYPE mood RENAME VALUE 'sad' TO 'blue';
 --> error 0A000
+
+-- Cached plans see a new label within the transaction that gave it, and the old one after a rollback.
+PREPARE later_steps(phase) AS SELECT source, target FROM steps WHERE source >= $1 ORDER BY source;
+EXECUTE later_steps('z');
+EXECUTE later_steps('z');
+EXECUTE later_steps('z');
+BEGIN;
+ALTER TYPE phase RENAME VALUE 'z' TO 'y';
+ALTER TYPE phase RENAME VALUE 'b' TO 'z';
+EXECUTE later_steps('z');
+ROLLBACK;
+EXECUTE later_steps('z');

@@ -67,3 +67,17 @@ SELECT sum(x) OVER (ORDER BY time) FROM m WHERE g = 1;
 SELECT sum(x) OVER (ORDER BY time ROWS 1 PRECEDING) FROM m WHERE g = 1;
 --> error 22003
 SELECT DISTINCT sum(x) OVER (ORDER BY time ROWS 1 PRECEDING) FROM m WHERE g = 2;
+-- Large floats that cancel in the order of their rows do not overflow.
+SELECT sum(x) FROM (VALUES (1e308::float8), (-1e308), (1e308), (-1e308)) v (x);
+SELECT sum(x) FROM (VALUES (1e308::float8), (-1e308), (1e308), ('-Infinity')) v (x);
+CREATE TABLE swings (time int NOT NULL, x float8);
+--! SELECT FROM create_hypertable('swings', 'time', chunk_time_interval => 1000);
+INSERT INTO swings SELECT n, 1e308 * (1 - n % 2 * 2) FROM generate_series(0, 63) n;
+SELECT sum(x) FROM swings;
+SELECT time / 32, sum(x) FROM swings GROUP BY 1 ORDER BY 1;
+--! SELECT time_bucket(32, time), sum(x) FROM swings GROUP BY 1 ORDER BY 1;
+--> 0|0; 32|0
+-- Casts to integers round, and reject what is no number.
+SELECT x::int2, x::int, x::int8 FROM (VALUES (2.5), (-32768.49), (NULL), (0.4999999999999999999999999999999999999999)) v (x);
+SELECT x::int FROM (VALUES (1), ('NaN'::numeric)) v (x);
+--> error 0A000
