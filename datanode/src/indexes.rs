@@ -20,8 +20,8 @@ pub async fn follow(catalog: &CatalogWatch, shards: &[ShardHandle<Shard>]) {
         let view = Arc::clone(&views.borrow_and_update());
         let changed = Arc::new(changes(&view, &older));
         let version = view.cluster_version();
-        let is_news = !changed.is_empty() || version != older.cluster_version();
-        for shard in shards.iter().filter(|_| is_news) {
+        if !changed.is_empty() || version != older.cluster_version() {
+for shard in shards {
             let changed = Arc::clone(&changed);
             let set = move |shard: Shard| async move {
                 shard.set_cluster_version(version);
@@ -31,6 +31,7 @@ pub async fn follow(catalog: &CatalogWatch, shards: &[ShardHandle<Shard>]) {
             // The call fails only for a shard that has stopped.
             let _ = shard.call(ShardLane::Control, set).await;
         }
+}
         for (table, indexes) in changed.iter() {
             tracing::debug!(%table, has_series = indexes.series.is_some(), "passed a table's indexes to the shards");
         }

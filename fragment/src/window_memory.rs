@@ -60,7 +60,11 @@ pub(crate) fn has_any_size(data_type: &DataType) -> bool {
 /// Estimated bytes of the results of a growing aggregate, from its value over the whole partition. DataFusion makes
 /// all of them in one step, which nothing could stop. An error is left to that step, which also knows the FILTER.
 fn growing_result_bytes(function: &dyn WindowExpr, partition: &RecordBatch) -> Option<usize> {
-    let aggregate = growing_aggregate(function).filter(|_| partition.num_rows() > GROWING_ROWS)?;
+    if partition.num_rows() <= GROWING_ROWS {
+        return None;
+    }
+
+    let aggregate = growing_aggregate(function)?;
     let mut accumulator = aggregate.create_accumulator().ok()?;
     accumulator.update_batch(&function.evaluate_args(partition).ok()?).ok()?;
     let bytes = accumulator.evaluate().ok()?.to_array().ok()?.to_data().get_slice_memory_size().ok()?;

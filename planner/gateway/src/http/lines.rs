@@ -178,7 +178,8 @@ impl<'a> Scanner<'a> {
     }
 
     fn key(&mut self, escaped: &[u8]) -> Option<Cow<'a, str>> {
-        self.name(true, escaped).filter(|_| self.take(b'='))
+        let name = self.name(true, escaped)?;
+        if self.take(b'=') { Some(name) } else { None }
     }
 
     /// Reads up to a separator. A backslash before one of `escaped` makes that byte part of the name.
