@@ -10,7 +10,7 @@ pub mod deviations;
 mod pairs;
 pub(crate) mod numeric_sums;
 pub(crate) mod distinct_sums;
-mod interval_extremes;
+mod keyed_extremes;
 pub(crate) mod extremes;
 mod float_sums;
 mod ordered_arrays;
@@ -102,7 +102,7 @@ mod tests {
 
         let greatest = aggregate(max_udaf(), Arc::new(IntervalMonthDayNanoArray::from(vec![one_day, thirty_hours])))?;
         let wrong = ScalarValue::IntervalMonthDayNano(Some(one_day));
-        assert_eq!(greatest, wrong, "30 hours are right: delete interval_extremes.rs");
+        assert_eq!(greatest, wrong, "30 hours are right: delete keyed_extremes.rs");
         Ok(())
     }
 

@@ -21,17 +21,17 @@ pub async fn follow(catalog: &CatalogWatch, shards: &[ShardHandle<Shard>]) {
         let changed = Arc::new(changes(&view, &older));
         let version = view.cluster_version();
         if !changed.is_empty() || version != older.cluster_version() {
-for shard in shards {
-            let changed = Arc::clone(&changed);
-            let set = move |shard: Shard| async move {
-                shard.set_cluster_version(version);
-                shard.set_indexes(&changed);
-                Ok(())
-            };
-            // The call fails only for a shard that has stopped.
-            let _ = shard.call(ShardLane::Control, set).await;
+            for shard in shards {
+                let changed = Arc::clone(&changed);
+                let set = move |shard: Shard| async move {
+                    shard.set_cluster_version(version);
+                    shard.set_indexes(&changed);
+                    Ok(())
+                };
+                // The call fails only for a shard that has stopped.
+                let _ = shard.call(ShardLane::Control, set).await;
+            }
         }
-}
         for (table, indexes) in changed.iter() {
             tracing::debug!(%table, has_series = indexes.series.is_some(), "passed a table's indexes to the shards");
         }

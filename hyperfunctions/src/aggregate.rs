@@ -1,6 +1,6 @@
 //! The aggregates `first`, `last` and `histogram`.
 
-mod ends;
+pub(crate) mod ends;
 mod histogram;
 
 use std::sync::Arc;

@@ -9,6 +9,7 @@ mod aggregate;
 pub mod toolkit;
 pub mod rows;
 
+pub use aggregate::ends::extreme_by_key;
 pub use meridian_builtins::aggregate::decimal_sums::SUMMED_DIGITS_MAX;
 pub use meridian_builtins::aggregate::framed::FramedAggregate;
 pub use meridian_builtins::aggregate::moving::over_moving_frame;

@@ -7,7 +7,9 @@ use std::sync::Arc;
 
 use arrow::array::{ArrayRef, AsArray, DynComparator, make_comparator};
 use arrow::compute::SortOptions;
-use arrow::datatypes::{ArrowPrimitiveType, DataType, FieldRef, Float32Type, Float64Type, IntervalUnit};
+use arrow::datatypes::{
+    ArrowPrimitiveType, DataType, FieldRef, Float32Type, Float64Type, IntervalMonthDayNano, IntervalUnit,
+};
 use datafusion::common::{Result, ScalarValue};
 use datafusion::functions_aggregate::min_max;
 use datafusion::logical_expr::function::AccumulatorArgs;
@@ -18,7 +20,7 @@ use datafusion::logical_expr::{
 use datafusion_functions_aggregate_common::aggregate::groups_accumulator::prim_op::PrimitiveGroupsAccumulator;
 use meridian_types::SqlType;
 
-use super::interval_extremes::IntervalExtreme;
+use super::keyed_extremes::{KeyedExtreme, NumericBytes};
 use crate::number::numerics::{UNLIMITED, keys};
 use crate::time::times::interval_keys;
 
@@ -116,7 +118,7 @@ macro_rules! delegate {
 
             fn accumulator(&self, args: AccumulatorArgs) -> Result<Box<dyn Accumulator>> {
                 if is_interval(&args) {
-                    return Ok(Box::new(IntervalExtreme::new($wanted, false)));
+                    return Ok(Box::new(KeyedExtreme::<IntervalMonthDayNano>::new($wanted, false)));
                 }
                 self.0.accumulator(args)
             }
@@ -134,7 +136,10 @@ macro_rules! delegate {
 
             fn create_sliding_accumulator(&self, args: AccumulatorArgs) -> Result<Box<dyn Accumulator>> {
                 if is_interval(&args) {
-                    return Ok(Box::new(IntervalExtreme::new($wanted, true)));
+                    return Ok(Box::new(KeyedExtreme::<IntervalMonthDayNano>::new($wanted, true)));
+                }
+                if *args.return_type() == UNLIMITED {
+                    return Ok(Box::new(KeyedExtreme::<NumericBytes>::new($wanted, true)));
                 }
                 self.0.create_sliding_accumulator(args)
             }

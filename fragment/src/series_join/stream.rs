@@ -183,7 +183,8 @@ impl SeriesJoinStream {
         narrow: Option<NarrowFn>,
         distant: &Expression,
     ) -> Result<Option<SendableRecordBatchStream>> {
-        let rewrite = |fragment: &Plan, order: Option<&SeriesOrder>| plan_ends(fragment, order, &self.reader.on, distant);
+        let rewrite =
+            |fragment: &Plan, order: Option<&SeriesOrder>| plan_ends(fragment, order, &self.reader.on, distant);
         let ends = match narrow {
             Some(narrow) => narrow(plan, &rewrite)?,
             None => rewrite(plan, None)?,
@@ -199,7 +200,8 @@ impl SeriesJoinStream {
     ) -> Result<SendableRecordBatchStream> {
         let narrowed = match (condition, narrow) {
             (Some(condition), Some(narrow)) => {
-                let filtered = narrow(plan, &|fragment, _| Ok(with_condition(fragment, condition)?.map(|both| both.1)))?;
+                let filtered =
+                    narrow(plan, &|fragment, _| Ok(with_condition(fragment, condition)?.map(|both| both.1)))?;
                 return filtered.as_ref().unwrap_or(plan).execute(0, Arc::clone(&self.context));
             }
             (Some(condition), None) => with_condition(plan, condition)?,

@@ -14,11 +14,13 @@ use arrow::compute::{SortOptions, cast, nullif};
 use arrow::datatypes::{DataType, Field, FieldRef, Int64Type};
 use datafusion::common::{Result, ScalarValue, internal_err, plan_err};
 use datafusion::logical_expr::function::{AccumulatorArgs, StateFieldsArgs};
-use datafusion::logical_expr::{Accumulator, AggregateUDFImpl, EmitTo, GroupsAccumulator, Signature, Volatility};
+use datafusion::logical_expr::{
+    Accumulator, AggregateUDF, AggregateUDFImpl, EmitTo, GroupsAccumulator, Signature, Volatility,
+};
 use meridian_builtins::failures::function_error;
 use meridian_proto::sqlstate::{FEATURE_NOT_SUPPORTED, UNDEFINED_FUNCTION};
 
-/// One of the two aggregates.
+/// One of these aggregates.
 #[derive(Debug, PartialEq, Eq, Hash)]
 pub(crate) struct EndValue {
     end: End,
@@ -29,12 +31,28 @@ pub(crate) struct EndValue {
 enum End {
     First,
     Last,
+    /// Like `First`, but the later of two rows with equal keys wins.
+    Least,
+    /// Like `Last`, but the later of two rows with equal keys wins.
+    Greatest,
+}
+
+/// `min` or `max` of a window over values and their keys. Of equal values, PostgreSQL's returns the last one.
+#[must_use]
+pub fn extreme_by_key(is_min: bool) -> Arc<AggregateUDF> {
+    let end = if is_min { End::Least } else { End::Greatest };
+    Arc::new(AggregateUDF::from(EndValue { end, signature: Signature::any(2, Volatility::Immutable) }))
 }
 
 impl End {
     /// Whether a row replaces the current one, given how its time compares.
     fn replaces(self, candidate_to_current: Ordering) -> bool {
-        candidate_to_current == if self == Self::First { Ordering::Less } else { Ordering::Greater }
+        match self {
+            Self::First => candidate_to_current.is_lt(),
+            Self::Last => candidate_to_current.is_gt(),
+            Self::Least => candidate_to_current.is_le(),
+            Self::Greatest => candidate_to_current.is_ge(),
+        }
     }
 }
 
@@ -51,8 +69,8 @@ impl EndValue {
 impl AggregateUDFImpl for EndValue {
     fn name(&self) -> &str {
         match self.end {
-            End::First => "first",
-            End::Last => "last",
+            End::First | End::Least => "first",
+            End::Last | End::Greatest => "last",
         }
     }
 

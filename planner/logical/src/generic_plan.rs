@@ -385,5 +385,4 @@ mod tests {
         assert_eq!(lifted("SELECT a + $1 FROM t LIMIT $1").1, [0_usize; 0]);
         assert_eq!(lifted("SELECT f(5), abs(5) FROM g('x')").0, "SELECT f($3), abs(5) FROM g($4)");
     }
-
 }

@@ -69,11 +69,11 @@ use self::infinities::InfiniteTimes;
 pub(crate) use self::kernels::derive;
 pub(crate) use self::select::calls_routine;
 pub(crate) use self::value::LoweredExpr;
-use crate::rules::denied_calls::DeniedCall;
 use crate::functions::session::SessionInput;
 use crate::generic_plan::GenericPlanBuilder;
 use crate::passes::SpecialCalls;
 use crate::relations::RelationProvider;
+use crate::rules::denied_calls::DeniedCall;
 use crate::spool::StoredRows;
 use crate::wide_schemas::projection;
 

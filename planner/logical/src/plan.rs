@@ -31,7 +31,6 @@ use meridian_proto::schema::Column;
 use parking_lot::Mutex;
 use sqlparser::ast;
 
-use crate::rules::denied_calls::{DeniedCall, check_calls};
 use crate::expansion::check_size;
 use crate::functions::{session, simplified};
 use crate::generic_plan::GenericPlanBuilder;
@@ -40,6 +39,7 @@ use crate::lower::{LoweringContext, QueryLowering, calls_routine};
 use crate::names::NameResolver;
 use crate::passes::{SpecialCalls, join_subqueries, optimize};
 use crate::relations::RelationProvider;
+use crate::rules::denied_calls::{DeniedCall, check_calls};
 use crate::rules::effects::blocking;
 use crate::rules::guards::guard;
 use crate::rules::nested_cases::split_cases;

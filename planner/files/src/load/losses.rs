@@ -115,7 +115,9 @@ fn check_stored_nanos(copy: &FileCopy, column: &FileColumn) -> Result<(), SqlErr
 
 fn keep_digits(column: &FileColumn, conversion: &ColumnConversion) -> ColumnConversion {
     let mut exact = conversion.clone();
-    if conversion.is_verbatim && let Some(own) = &column.declared {
+    if conversion.is_verbatim
+        && let Some(own) = &column.declared
+    {
         exact.target.sql_type = own.clone();
     }
     if !conversion.is_verbatim || is_timestamp(column) {

@@ -273,13 +273,11 @@ impl ConstantLifter<'_> {
             ast::Expr::Cast { expr: inner, kind: _, data_type: _, format: _ }
             | ast::Expr::Extract { expr: inner, field: _, syntax: _ }
             | ast::Expr::AtTimeZone { timestamp: inner, time_zone: _ } => self.is_column(inner),
-            ast::Expr::Identifier(_) | ast::Expr::CompoundIdentifier(_) => {
-                self.variables.is_none_or(|variables| {
-                    let is_variable =
-                        written_name(expr).is_some_and(|name| matches!(variables.scope.find(&name.parts), Some(Ok(_))));
-                    !is_variable || variables.scope.on_conflict() == OnConflict::Column
-                })
-            }
+            ast::Expr::Identifier(_) | ast::Expr::CompoundIdentifier(_) => self.variables.is_none_or(|variables| {
+                let is_variable =
+                    written_name(expr).is_some_and(|name| matches!(variables.scope.find(&name.parts), Some(Ok(_))));
+                !is_variable || variables.scope.on_conflict() == OnConflict::Column
+            }),
             ast::Expr::Nested(inner) => self.is_column(inner),
             _ => false,
         }

@@ -10,6 +10,7 @@ use datafusion::logical_expr::{
     AggregateUDF, Expr, LogicalPlan, Operator, ReversedUDAF, SortExpr, WindowFrame, WindowFunctionDefinition,
 };
 use meridian_fragment::TreeWalk;
+use meridian_hyperfunctions::extreme_by_key;
 use meridian_hyperfunctions::numerics::UNLIMITED;
 use meridian_hyperfunctions::over_moving_frame;
 use meridian_planner_base::error::SqlError;
@@ -393,7 +394,9 @@ impl QueryLowering<'_> {
             let key = self.with_sort_keys(value.clone(), &order)?;
             let key = self.key(key, value_type, KeyPurpose::Order)?;
             let clauses = AggregateClauses { is_distinct: false, order: Vec::new(), ..clauses };
-            return self.emit(sink, ENDS[usize::from(!is_min)], vec![value, key], &clauses);
+            let name = ENDS[usize::from(!is_min)];
+            let function = if clauses.over.is_some() { extreme_by_key(is_min) } else { self.find_aggregate(name)? };
+            return self.emit_function(sink, function, name, vec![value, key], &clauses);
         }
         let (ranks, clauses) = self.ranked(value, value_type, &order, clauses)?;
         let extreme = self.emit(sink, if is_min { "min" } else { "max" }, vec![ranks], &clauses)?;

@@ -93,3 +93,4 @@ SELECT min(n) OVER w, max(n) OVER w, min(span) OVER w, max(zero) OVER w FROM tie
 SELECT min(n) OVER w, max(n) OVER w, max(span) OVER w FROM ties WINDOW w AS (ORDER BY id GROUPS 1 PRECEDING) ORDER BY id;
 SELECT max(n) OVER (ORDER BY id), min(span) OVER (ORDER BY id), rank() OVER (ORDER BY id DESC) FROM ties ORDER BY id;
 SELECT greatest(1.00, n), least(n, NULL, 1.00), greatest(n, id / 2.0) FROM ties ORDER BY id;
+SELECT min(ARRAY[n]) OVER (ORDER BY id), max(ARRAY[span]) OVER (ORDER BY id ROWS 1 PRECEDING) FROM ties ORDER BY id;
