@@ -175,10 +175,19 @@ fn summarize<S: FrameSummary>(values: &[S::Value], frames: &[Frame], mut emit: i
             continue;
         }
 
-        queue.pop(frame.start.min(queued.end) - queued.start)?;
-        queue.push(values[frame.start.max(queued.end)..frame.end].iter().copied());
+        let moved = queue.pop(frame.start.min(queued.end) - queued.start).and_then(|()| {
+            queue.push(values[frame.start.max(queued.end)..frame.end].iter().copied());
+            queue.summarize()
+        });
         queued = frame.clone();
-        emit(queue.summarize()?);
+
+        // A part of a long frame can overflow where the sum in the order of its rows does not.
+        let summary = moved.or_else(|_| {
+            queue = FrameQueue::new();
+            queue.push(values[frame.clone()].iter().copied());
+            queue.summarize()
+        });
+        emit(summary?);
         rest = &rest[1..];
     }
     Ok(())

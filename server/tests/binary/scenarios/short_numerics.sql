@@ -77,6 +77,7 @@ SELECT sum(x) FROM swings;
 SELECT time / 32, sum(x) FROM swings GROUP BY 1 ORDER BY 1;
 --! SELECT time_bucket(32, time), sum(x) FROM swings GROUP BY 1 ORDER BY 1;
 --> 0|0; 32|0
+SELECT max(total) FROM (SELECT sum(CASE n WHEN 100 THEN -1e308 WHEN 200 THEN 1e308 WHEN 210 THEN 1e308 ELSE 0 END::float8) OVER (ORDER BY n ROWS 300 PRECEDING) AS total FROM generate_series(1, 320) n) s;
 -- Casts to integers round, and reject what is no number.
 SELECT x::int2, x::int, x::int8 FROM (VALUES (2.5), (-32768.49), (NULL), (0.4999999999999999999999999999999999999999)) v (x);
 SELECT x::int FROM (VALUES (1), ('NaN'::numeric)) v (x);
