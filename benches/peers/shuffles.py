@@ -49,7 +49,7 @@ STATEMENTS = {
     "window": Statement(
         "SELECT max(d) FROM (SELECT m0 - lag(m0) OVER (PARTITION BY job ORDER BY time, device) d FROM readings) w"
     ),
-    "sort": Statement("SELECT m0, device, time FROM readings ORDER BY 1, 2, 3 OFFSET 500000 LIMIT 10"),
+    "sort": Statement("SELECT m0, device, time FROM readings ORDER BY 1, 2, 3 OFFSET 100000 LIMIT 10"),
     "INSERT ... SELECT": Statement("INSERT INTO target SELECT * FROM recent", TARGET, ["DROP TABLE target"]),
     "first refresh": Statement(
         "CALL refresh_continuous_aggregate('rollup', NULL, NULL)",

@@ -57,7 +57,7 @@ pub(crate) fn with_long_tops(plan: ExecPlanRef) -> Result<ExecPlanRef> {
                 Some(count) => page_of(limit.input(), limit.skip()..limit.skip().saturating_add(count), None)?,
                 None => None,
             },
-            None => long_sort(&plan).and_then(SortExec::fetch).map(|count| LongTopExec::of(&plan, 0..count)),
+            None => long_limit_of(&plan).map(|count| LongTopExec::of(&plan, 0..count)),
         };
         Ok(replaced.map_or_else(|| Transformed::no(plan), Transformed::yes))
     });
@@ -91,6 +91,11 @@ fn page_of(plan: &ExecPlanRef, wanted: Range<usize>, merged_keys: Option<usize>)
         }
         _ => Ok(None),
     }
+}
+
+/// The limit of a sort that becomes a long top; `None` for any other plan.
+pub(crate) fn long_limit_of(plan: &ExecPlanRef) -> Option<usize> {
+    long_sort(plan)?.fetch()
 }
 
 /// `None` also for a sort of rows that have an order already, since DataFusion's may then stop early.

@@ -28,7 +28,8 @@ const QUERIES: &[&str] = &[
     "SELECT v FROM a ORDER BY tag DESC, time",
     "SELECT time_bucket('1 hour', time), tag FROM a ORDER BY time",
     "SELECT v, date_trunc('hour', time), tag FROM a ORDER BY v, time",
-    "SELECT tag, v FROM a ORDER BY v, time OFFSET 15000 LIMIT 5",
+    "SELECT tag, v FROM a ORDER BY tag, time OFFSET 15000 LIMIT 5",
+    "SELECT a.time, b.time FROM a JOIN b USING (job) ORDER BY a.v DESC, 1, 2 OFFSET 11000 LIMIT 5",
     "SELECT count(*), sum(a.v - b.v) FROM a JOIN b USING (job)",
     "SELECT a.time, b.time FROM a LEFT JOIN b ON a.job = b.job AND a.v < b.v ORDER BY 1, 2",
     "SELECT a.time, b.time FROM a FULL JOIN b ON a.job = b.job + 1 ORDER BY 1, 2",
@@ -97,6 +98,9 @@ async fn shuffled_queries_have_the_answers_of_the_access_node() {
         assert!(!plan_of(&sql, GROUPS).await.contains("Gather"), "{setting}");
         sql.run("COMMIT").await;
     }
+
+    // Lanes would sort and send nearly all rows, among which the access node only has to select.
+    assert!(!plan_of(&sql, "SELECT tag, v FROM a ORDER BY v, time OFFSET 15000 LIMIT 5").await.contains("Gather"));
 
     let (state, message) = sql.fail("SELECT job, 1 / (count(*) - count(*)) FROM a GROUP BY 1").await;
     assert_eq!((state.as_str(), message.as_str()), ("22012", "division by zero"));

@@ -35,6 +35,7 @@ use super::input::unite;
 use super::messages::{RowsStep, ScanStep, StepKind, StepReport, TaskPlan, TaskReport, TrafficMessage};
 use super::sink::open_sink;
 use crate::heavy::stoppable;
+use crate::long_top::with_long_tops;
 use crate::source::{ClusterSource, PartitionTraffic, PlannedFragment, ReadStamp};
 use crate::spilling_join::SpillingJoinExec;
 use crate::yielding::time_sliced;
@@ -219,7 +220,7 @@ fn open_rows(step: &RowsStep, lane: usize) -> Result<ExecPlanRef> {
 
 /// The operator as a lane runs it. A broadcast join needs none of the pauses that it makes on a shard.
 fn for_lane(operator: ExecPlanRef) -> Result<ExecPlanRef> {
-    let Some(broadcast) = operator.downcast_ref::<BroadcastHashJoinExec>() else { return Ok(operator) };
+    let Some(broadcast) = operator.downcast_ref::<BroadcastHashJoinExec>() else { return with_long_tops(operator) };
     let rows = &broadcast.side().rows;
     let left = MemorySourceConfig::try_new_exec(&[vec![rows.clone()]], rows.schema(), None)?;
     broadcast.join().over(left, Arc::clone(broadcast.input()), PartitionMode::CollectLeft)

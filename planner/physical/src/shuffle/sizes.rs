@@ -12,6 +12,7 @@ use meridian_fragment::{FirstRowsExec, FirstRowsMode, ScanStrategy, is_window, l
 
 use super::nodes::ShuffleNodes;
 use crate::estimate::{CardinalityEstimate, CardinalityEstimator, VALUES_PER_RESULT};
+use crate::long_top::long_limit_of;
 use crate::remote_scan::RemoteScanExec;
 use crate::rules::push_down::TOP_ROWS_MAX;
 use crate::rules::slot_keys::has_space_keys;
@@ -22,6 +23,9 @@ use crate::statistics::{LARGE_TABLE_ROWS_MIN, span_of};
 const STATISTICS_WAIT: Duration = Duration::from_secs(1);
 /// Factor by which the right side of a join must exceed a left side that has already reached the gateway.
 const SIDES_RATIO_MIN: f64 = 2.0;
+/// Rows among which the gateway selects a long top in the time that it takes to merge one sorted row, and a margin for
+/// the sorts of the lanes. A limit that leaves fewer out gains nothing by stages.
+const SELECTED_PER_MERGED: f64 = 4.0;
 
 /// In a cluster, waits for the statistics of the tables below groups, windows and sorts, unless they are known to be
 /// large. A small table is only counted, and at most once in some seconds.
@@ -71,7 +75,8 @@ pub(super) fn is_large(plan: &ExecPlanRef, threshold: usize) -> bool {
             rows_of(right) > (threshold as f64).max(rows_of(left) * SIDES_RATIO_MIN)
         }
         [input] if collects_rows(plan) && (plan.is::<SortExec>() || !is_merged(input)) => {
-            collected_rows(plan, input) > threshold as f64
+            let merged_rows = long_limit_of(plan).unwrap_or(0);
+            collected_rows(plan, input) > (threshold as f64).max(merged_rows as f64 * SELECTED_PER_MERGED)
         }
         _ => false,
     }
