@@ -117,7 +117,7 @@ impl Parser<'_> {
 
     /// A printed tree has its keywords in upper case, and the names that look like them in lower case or in quotes.
     pub(super) fn is_printed_keyword(&self) -> bool {
-        matches!(self.token(), Token::Word(word) if word.value.bytes().all(|byte| byte.is_ascii_uppercase()))
+        matches!(self.token(), Token::Word(word) if !word.value.bytes().any(|byte| byte.is_ascii_lowercase()))
     }
 
     /// The fields after the value of an interval.

@@ -86,6 +86,7 @@ SELECT "current_date" = current_date, "localtime" = localtime, "user" = user FRO
 SELECT x = current_timestamp(1), n, y = localtimestamp, z = current_time
   FROM current_timestamp(1) WITH ORDINALITY AS c (x, n), localtimestamp y, current_time z;
 CREATE VIEW who AS SELECT * FROM user, CURRENT_DATE AS today, session_user;
+SELECT pg_get_viewdef('who') LIKE '%USER%CURRENT_DATE%SESSION_USER%';
 CREATE VIEW stamp AS SELECT * FROM localtimestamp(0);
 CREATE TABLE "user" (id int); CREATE TABLE "session_user" (id int);
 SELECT "user" = user, today = current_date, "session_user" = session_user, (SELECT count(*) FROM stamp) FROM who;
