@@ -238,6 +238,10 @@ impl Accumulator for EndAccumulator {
     }
 }
 
+/// Most recent rows whose arrays stay slices of their batch. Most rows are forgotten sooner, and need no copy. An older
+/// slice would keep a batch in memory that the window has dropped.
+const SHARING_ROWS_MAX: usize = 1024;
+
 /// The first or last value of a moving frame. A row is forgotten once a later row replaces it, since it leaves earlier.
 #[derive(Debug)]
 struct MovingEnd {
@@ -255,24 +259,31 @@ struct Candidate {
     row: usize,
     value: ScalarValue,
     time: ScalarValue,
+    /// Zero while the row shares the memory of its batch.
     bytes: usize,
 }
 
 impl MovingEnd {
-    fn push(&mut self, row: usize, mut value: ScalarValue, mut time: ScalarValue) -> Result<()> {
+    fn push(&mut self, row: usize, value: ScalarValue, time: ScalarValue) -> Result<()> {
         while let Some(last) = self.candidates.back()
             && self.end.replaces(compare_times(&time, &last.time)?)
         {
             self.bytes -= last.bytes;
             self.candidates.pop_back();
         }
-
-        value.compact();
-        time.compact();
-        let bytes = value.size() + time.size();
-        self.bytes += bytes;
-        self.candidates.push_back(Candidate { row, value, time, bytes });
+        self.candidates.push_back(Candidate { row, value, time, bytes: 0 });
         Ok(())
+    }
+
+    /// Copies the candidates among these rows out of their batches.
+    fn compact(&mut self, rows: Range<usize>) {
+        let first = self.candidates.partition_point(|candidate| candidate.row < rows.start);
+        for candidate in self.candidates.range_mut(first..).take_while(|candidate| candidate.row < rows.end) {
+            candidate.value.compact();
+            candidate.time.compact();
+            candidate.bytes = candidate.value.size() + candidate.time.size();
+            self.bytes += candidate.bytes;
+        }
     }
 }
 
@@ -285,7 +296,10 @@ impl Accumulator for MovingEnd {
                 self.push(self.frame.end + row, ScalarValue::try_from_array(values, row)?, time)?;
             }
         }
+
+        let old_before = self.frame.end.saturating_sub(SHARING_ROWS_MAX);
         self.frame.end += times.len();
+        self.compact(old_before..self.frame.end.saturating_sub(SHARING_ROWS_MAX));
         Ok(())
     }
 
