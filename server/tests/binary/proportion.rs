@@ -65,14 +65,15 @@ async fn an_as_of_join_of_a_short_time_reads_little_of_unsorted_chunks() {
     sql.run(TABLES).await;
     sql.run("SELECT compress_chunk(c) FROM show_chunks('m') c").await;
 
-    let plan = analyze(&sql, AS_OF_ALARMS).await;
-    assert!(!plan.contains("Merge Scan"), "{plan}");
-    assert!((1..ROW_COUNT / 10).contains(&add_up(&plan, "rows scanned")), "{plan}");
-
     // The last partner of each device lies many chunks before its alarm.
     let distant = AS_OF_ALARMS.replace("time <= a.time", "time <= a.time AND time < 1000");
     assert_eq!(sql.one(&format!("SELECT sum(v) FROM ({distant}) s")).await, "399790");
     assert_eq!(sql.one(&format!("SELECT sum(v) FROM ({AS_OF_ALARMS}) s")).await, "1597990");
+
+    // The queries above have cached the directories of series. Reading one counts all rows of its row group.
+    let plan = analyze(&sql, AS_OF_ALARMS).await;
+    assert!(!plan.contains("Merge Scan"), "{plan}");
+    assert!((1..ROW_COUNT / 10).contains(&add_up(&plan, "rows scanned")), "{plan}");
 }
 
 async fn analyze(sql: &SqlClient, query: &str) -> String {
