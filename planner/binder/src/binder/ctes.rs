@@ -55,7 +55,8 @@ impl Binder<'_> {
         let ast::Cte { query, materialized, alias: _, from: clauses, closing_paren_token: _ } = written;
         let name = name_of(written);
         let whole = without_parentheses(query);
-        if let Some(write) = write_of(whole).filter(|_| is_shared && self.levels.len() == 1 && clauses.is_none()) {
+        let may_write = is_shared && self.levels.len() == 1 && clauses.is_none();
+        if may_write && let Some(write) = write_of(whole) {
             let operation = self.write(write, whole.with.as_ref(), ColumnUse::Internal)?;
             let columns =
                 operation.result().map(|(rows, _)| columns_of(self, written, &rows.query, false)).transpose()?;
