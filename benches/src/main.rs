@@ -345,7 +345,7 @@ enum Command {
         #[command(flatten)]
         server: Server,
     },
-    /// Prints the 22 templates of TPC-H's queries as JSON, for peers/joins.py.
+    /// Prints the 22 templates of TPC-H's queries as JSON, for measure.py.
     TpchQueries,
     /// Prints the rows as CSV.
     Generate {

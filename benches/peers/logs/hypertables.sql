@@ -1,2 +1,0 @@
-SELECT create_hypertable('logs', 'time');
-ALTER TABLE logs SET (timescaledb.compress);
