@@ -10,6 +10,7 @@ pub(crate) mod value;
 
 pub(crate) mod order;
 
+mod depth;
 mod scan;
 mod get;
 mod contain;

@@ -4,12 +4,15 @@
 
 mod frame;
 mod integers;
+mod numerics;
 mod like;
 mod by_span;
 mod expression;
 mod conjunction;
 mod numbering;
+mod key_runs;
 mod group_table;
+mod sum_scales;
 mod fused_sums;
 mod aggregate;
 mod step;

@@ -19,13 +19,15 @@ mod arithmetic;
 mod short;
 mod layout;
 mod short_bytes;
+mod scaled;
 mod bytes;
 
 pub use arithmetic::{NumericError, ceiling, floor, round, truncate};
-pub use bytes::{decode, encode, encode_digits, key, split_key, write_text};
+pub use bytes::{append_absolute, decode, encode, encode_digits, key, split_key, write_text};
 pub use natural::BigNatural;
+pub use scaled::ScaledNumerics;
 pub use short::{RoundingMode, ShortNumeric};
-pub use short_bytes::key_within;
+pub use short_bytes::{key_within, leading_word};
 
 /// Most digits behind the point that are kept and shown.
 pub const SCALE_MAX: u32 = 16_383;

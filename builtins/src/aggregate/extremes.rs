@@ -1,6 +1,6 @@
 //! `max` and `min` of floats in groups. NaN is the greatest value, as in sort orders. DataFusion's own version takes
-//! a NaN with a sign for the least value. Intervals are compared by their length, and a `char(n)` keeps its type. All
-//! else is left to DataFusion.
+//! a NaN with a sign for the least value. Intervals are compared by their length, and a `char(n)` keeps its type.
+//! Numerics without limits have quicker groups. All else is left to DataFusion.
 
 use std::cmp::Ordering;
 use std::sync::Arc;
@@ -21,6 +21,7 @@ use datafusion_functions_aggregate_common::aggregate::groups_accumulator::prim_o
 use meridian_types::SqlType;
 
 use super::keyed_extremes::{KeyedExtreme, NumericBytes};
+use super::numeric_extremes::NumericExtremes;
 use crate::number::numerics::{UNLIMITED, keys};
 use crate::time::times::interval_keys;
 
@@ -128,6 +129,9 @@ macro_rules! delegate {
             }
 
             fn create_groups_accumulator(&self, args: AccumulatorArgs) -> Result<Box<dyn GroupsAccumulator>> {
+                if *args.return_type() == UNLIMITED {
+                    return Ok(Box::new(NumericExtremes::new($wanted)));
+                }
                 match $of_floats(args.return_field.data_type()) {
                     Some(groups) => Ok(groups),
                     None => self.0.create_groups_accumulator(args),

@@ -1,13 +1,18 @@
 //! Sums and averages of floats, with SQL's NaN where infinities cancel, and PostgreSQL's error where
 //! finite values overflow. A state is checked before it leaves, so one that is not finite stands for such a value.
 
-use arrow::array::{Array, ArrayRef, AsArray, BooleanArray};
+use std::sync::Arc;
+
+use arrow::array::{Array, ArrayRef, AsArray, BooleanArray, Float64Array, UInt64Array};
 use arrow::datatypes::{Float64Type, UInt64Type};
 use datafusion::common::{Result, ScalarValue, internal_err};
 use datafusion::logical_expr::{Accumulator, EmitTo, GroupsAccumulator};
 use meridian_types::nan::CanonicalNan;
 
 use super::deviations::overflow;
+
+/// Least mean number of rows in the new groups of a batch at which their runs are added up first.
+const RUN_ROWS_MIN: usize = 8;
 
 /// The sum or the average of all rows. It has the partial state of DataFusion's own.
 #[derive(Debug)]
@@ -140,11 +145,48 @@ pub(crate) struct FloatSums {
     inner: Box<dyn GroupsAccumulator>,
     /// Whether a value of each group was NaN or infinite. It ends with the last such group.
     has_special: Vec<bool>,
+    is_average: bool,
+    /// A bound of the numbers of the groups that have got values.
+    group_count: usize,
 }
 
 impl FloatSums {
-    pub(crate) fn new(inner: Box<dyn GroupsAccumulator>) -> Self {
-        Self { inner, has_special: Vec::new() }
+    pub(crate) fn new(inner: Box<dyn GroupsAccumulator>, is_average: bool) -> Self {
+        Self { inner, has_special: Vec::new(), is_average, group_count: 0 }
+    }
+
+    /// Adds sorted rows, in which each run but the first begins a group. Such a run is added up in a register, with the
+    /// same digits as row by row. Returns false, and has added nothing, if the rows are not like that.
+    fn add_runs(&mut self, column: &ArrayRef, groups: &[usize], group_count: usize) -> Result<bool> {
+        let new_count = group_count.saturating_sub(self.group_count);
+        let Some(floats) = column.as_primitive_opt::<Float64Type>() else { return Ok(false) };
+        if floats.null_count() > 0 || new_count == 0 || new_count * RUN_ROWS_MIN > groups.len() {
+            return Ok(false);
+        }
+
+        let first_rows = groups.iter().take_while(|group| **group == groups[0]).count();
+        let mut rest = &floats.values()[first_rows..];
+        let mut run_groups = Vec::new();
+        let mut counts = Vec::new();
+        let mut sums = Vec::new();
+        let mut least_new = self.group_count.max(groups[0] + 1);
+        for run in groups[first_rows..].chunk_by(|group, next| group == next) {
+            if run[0] < least_new {
+                return Ok(false);
+            }
+            least_new = run[0] + 1;
+
+            let (values, later) = rest.split_at(run.len());
+            rest = later;
+            run_groups.push(run[0]);
+            counts.push(run.len() as u64);
+            sums.push(values.iter().sum::<f64>());
+        }
+
+        self.inner.update_batch(&[column.slice(0, first_rows)], &groups[..first_rows], None, group_count)?;
+        let states: [ArrayRef; 2] = [Arc::new(UInt64Array::from(counts)), Arc::new(Float64Array::from(sums))];
+        self.inner.merge_batch(if self.is_average { &states[..] } else { &states[1..] }, &run_groups, group_count)?;
+        Ok(true)
     }
 
     /// The sum is the last of the columns.
@@ -164,6 +206,7 @@ impl FloatSums {
         }
 
         self.has_special.drain(..sums.len().min(self.has_special.len()));
+        self.group_count = self.group_count.saturating_sub(sums.len());
         Ok(())
     }
 }
@@ -177,7 +220,11 @@ impl GroupsAccumulator for FloatSums {
         total_num_groups: usize,
     ) -> Result<()> {
         self.note_specials(values, group_indices, filter);
-        self.inner.update_batch(values, group_indices, filter, total_num_groups)
+        if filter.is_some() || !self.add_runs(&values[0], group_indices, total_num_groups)? {
+            self.inner.update_batch(values, group_indices, filter, total_num_groups)?;
+        }
+        self.group_count = total_num_groups;
+        Ok(())
     }
 
     fn evaluate(&mut self, emit_to: EmitTo) -> Result<ArrayRef> {
@@ -194,6 +241,7 @@ impl GroupsAccumulator for FloatSums {
 
     fn merge_batch(&mut self, states: &[ArrayRef], group_indices: &[usize], total_num_groups: usize) -> Result<()> {
         self.note_specials(states, group_indices, None);
+        self.group_count = total_num_groups;
         self.inner.merge_batch(states, group_indices, total_num_groups)
     }
 

@@ -6,12 +6,12 @@ use std::sync::Arc;
 
 use arrow::array::{Array, ArrayRef, AsArray, BooleanArray, UInt64Array};
 use arrow::compute::nullif;
-use arrow::datatypes::UInt64Type;
+use arrow::datatypes::{UInt64Type, i256};
 use datafusion::common::{Result, ScalarValue, internal_err};
 use datafusion::logical_expr::{Accumulator, EmitTo, GroupsAccumulator};
 use meridian_types::numeric::{Numeric, ShortNumeric, encode, round};
 
-use crate::number::numerics::{NumericColumn, collect, numeric_error};
+use crate::number::numerics::{NumericColumn, collect, numeric_error, of_wide_decimal};
 
 /// The sum of all rows.
 #[derive(Clone, Debug)]
@@ -29,6 +29,9 @@ pub(crate) struct NumericSum {
 #[derive(Clone, Debug)]
 struct LongSum {
     finite: Numeric,
+    /// The short sums that have overflowed at `wide_scale`. The squares of quotients do that every few rows.
+    wide: i256,
+    wide_scale: u32,
     nans: i64,
     infinities: i64,
     negative_infinities: i64,
@@ -63,17 +66,20 @@ impl NumericSum {
     /// Adds a value with the sign 1 or -1. The short sum moves along with it, which makes room for further values.
     #[cold]
     fn add_long(&mut self, numbers: &NumericColumn, row: usize, sign: i64) -> Result<()> {
-        let empty = || LongSum { finite: Numeric::of_integer(0), nans: 0, infinities: 0, negative_infinities: 0 };
-        let long = self.long.get_or_insert_with(|| Box::new(empty()));
+        let long = self.long.get_or_insert_with(|| Box::new(LongSum::new()));
+        long.add_short(std::mem::take(&mut self.short))?;
 
+        if let Some(value) = numbers.short(row) {
+            self.short = if sign < 0 { value.negated() } else { value };
+            return Ok(());
+        }
         match numbers.value(row)? {
             Numeric::NaN => long.nans += sign,
             Numeric::Infinity => long.infinities += sign,
             Numeric::NegInfinity => long.negative_infinities += sign,
             value => {
                 let value = if sign < 0 { value.negated() } else { value };
-                let earlier = long.finite.plus(&std::mem::take(&mut self.short).into()).map_err(numeric_error)?;
-                long.finite = earlier.plus(&value).map_err(numeric_error)?;
+                long.finite = long.finite.plus(&value).map_err(numeric_error)?;
             }
         }
         Ok(())
@@ -87,7 +93,7 @@ impl NumericSum {
 
         let Some(long) = &self.long else { return Ok(Some(self.short.into())) };
         Ok(Some(match (long.nans, long.infinities, long.negative_infinities) {
-            (0, 0, 0) => long.finite.plus(&self.short.into()).map_err(numeric_error)?,
+            (0, 0, 0) => long.total()?.plus(&self.short.into()).map_err(numeric_error)?,
             (0, _, 0) => Numeric::Infinity,
             (0, 0, _) => Numeric::NegInfinity,
             _ => Numeric::NaN,
@@ -119,6 +125,34 @@ impl NumericSum {
             Some(nulls) => nulls.valid_indices().try_for_each(|row| self.add(&numbers, row)),
             None => (0..values.len()).try_for_each(|row| self.add(&numbers, row)),
         }
+    }
+}
+
+impl LongSum {
+    fn new() -> Self {
+        let finite = Numeric::of_integer(0);
+        Self { finite, wide: i256::ZERO, wide_scale: 0, nans: 0, infinities: 0, negative_infinities: 0 }
+    }
+
+    fn add_short(&mut self, value: ShortNumeric) -> Result<()> {
+        if value.scale() < self.wide_scale {
+            self.finite = self.finite.plus(&value.into()).map_err(numeric_error)?;
+            return Ok(());
+        }
+
+        if value.scale() > self.wide_scale {
+            self.finite = self.total()?;
+            self.wide = i256::ZERO;
+            self.wide_scale = value.scale();
+        }
+        // 2^64 values of 128 bits cannot overflow.
+        self.wide = self.wide.wrapping_add(i256::from_i128(value.digits()));
+        Ok(())
+    }
+
+    /// The sum of the finite values.
+    fn total(&self) -> Result<Numeric> {
+        self.finite.plus(&of_wide_decimal(self.wide, self.wide_scale as i8)).map_err(numeric_error)
     }
 }
 
@@ -296,7 +330,7 @@ impl GroupsAccumulator for NumericSums {
 }
 
 /// Whether the value of a row counts for a sum.
-fn is_counted(values: &ArrayRef, filter: Option<&BooleanArray>, row: usize) -> bool {
+pub(super) fn is_counted(values: &ArrayRef, filter: Option<&BooleanArray>, row: usize) -> bool {
     values.is_valid(row) && filter.is_none_or(|filter| filter.is_valid(row) && filter.value(row))
 }
 

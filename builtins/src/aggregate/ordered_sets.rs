@@ -1,6 +1,8 @@
 //! Aggregates with `WITHIN GROUP (ORDER BY ...)`: `percentile_cont`, `percentile_disc` and `mode`. They keep all values
 //! of a group and sort them at the end.
 
+mod groups;
+
 use std::mem::size_of_val;
 use std::sync::Arc;
 
@@ -9,15 +11,17 @@ use arrow::compute::{SortOptions, concat, filter, is_not_null, sort_to_indices, 
 use arrow::datatypes::{
     DataType, Field, FieldRef, Float64Type, IntervalMonthDayNano, IntervalMonthDayNanoType, IntervalUnit,
 };
-use datafusion::common::{Result, ScalarValue, internal_err, not_impl_err};
+use datafusion::common::{HashMap, Result, ScalarValue, internal_err, not_impl_err};
 use datafusion::logical_expr::function::{AccumulatorArgs, StateFieldsArgs};
 use datafusion::logical_expr::utils::{AggregateOrderSensitivity, format_state_name};
-use datafusion::logical_expr::{Accumulator, AggregateUDF, AggregateUDFImpl, Signature, Volatility};
+use datafusion::logical_expr::{Accumulator, AggregateUDF, AggregateUDFImpl, GroupsAccumulator, Signature, Volatility};
 use meridian_types::SqlType;
 use meridian_types::arrays::map_elements;
 use meridian_types::nan::CanonicalNan;
 use meridian_types::sqlstate::{DATETIME_FIELD_OVERFLOW, NUMERIC_VALUE_OUT_OF_RANGE};
 
+use self::groups::GroupedOrderedSets;
+use super::value_lists::ValueSource;
 use crate::array::order::order_keys;
 use crate::failures::{function_error, no_such_function};
 use crate::json::order::orders;
@@ -57,6 +61,23 @@ fn value_type(kind: OrderedSetKind, given: &DataType) -> Option<DataType> {
         DataType::Interval(_) => Some(DataType::Interval(IntervalUnit::MonthDayNano)),
         given if kind != OrderedSetKind::Continuous => Some(given.clone()),
         given => (given.is_numeric() || given.is_null()).then_some(DataType::Float64),
+    }
+}
+
+impl OrderedSet {
+    fn make_accumulator(&self, args: &AccumulatorArgs) -> Result<OrderedSetAccumulator> {
+        let Some(value) = args.expr_fields.first() else { return internal_err!("{} has no input", self.name()) };
+        if args.is_distinct {
+            return not_impl_err!("DISTINCT in {}", self.name());
+        }
+        let fraction = match args.expr_fields.get(1) {
+            Some(fraction) => Some(ScalarValue::try_from(fraction.data_type())?),
+            None => None,
+        };
+        let is_descending = args.order_bys.first().is_some_and(|order| order.options.descending);
+        let value_type = value.data_type().clone();
+        let Self { kind, is_json, .. } = *self;
+        Ok(OrderedSetAccumulator { kind, is_json, is_descending, value_type, values: Vec::new(), fraction })
     }
 }
 
@@ -128,18 +149,15 @@ impl AggregateUDFImpl for OrderedSet {
     }
 
     fn accumulator(&self, args: AccumulatorArgs) -> Result<Box<dyn Accumulator>> {
-        let Some(value) = args.expr_fields.first() else { return internal_err!("{} has no input", self.name()) };
-        if args.is_distinct {
-            return not_impl_err!("DISTINCT in {}", self.name());
-        }
-        let fraction = match args.expr_fields.get(1) {
-            Some(fraction) => Some(ScalarValue::try_from(fraction.data_type())?),
-            None => None,
-        };
-        let is_descending = args.order_bys.first().is_some_and(|order| order.options.descending);
-        let value_type = value.data_type().clone();
-        let Self { kind, is_json, .. } = *self;
-        Ok(Box::new(OrderedSetAccumulator { kind, is_json, is_descending, value_type, values: Vec::new(), fraction }))
+        Ok(Box::new(self.make_accumulator(&args)?))
+    }
+
+    fn groups_accumulator_supported(&self, args: AccumulatorArgs) -> bool {
+        !args.is_distinct && args.expr_fields.first().is_some_and(|value| ValueSource::supports(value.data_type()))
+    }
+
+    fn create_groups_accumulator(&self, args: AccumulatorArgs) -> Result<Box<dyn GroupsAccumulator>> {
+        Ok(Box::new(GroupedOrderedSets::new(self.make_accumulator(&args)?, args.return_type().clone())))
     }
 
     fn order_sensitivity(&self) -> AggregateOrderSensitivity {
@@ -155,7 +173,7 @@ impl AggregateUDFImpl for OrderedSet {
 /// Size up to which a part of a group's values takes in later ones. Each part has some 200 bytes of overhead.
 const PART_BYTES_MIN: usize = 2 << 10;
 
-#[derive(Debug)]
+#[derive(Clone, Debug)]
 struct OrderedSetAccumulator {
     kind: OrderedSetKind,
     is_json: bool,
@@ -239,6 +257,25 @@ impl OrderedSetAccumulator {
         let longest = runs.into_iter().max_by_key(ExactSizeIterator::len).unwrap_or_default();
         ScalarValue::try_from_array(sorted, longest.start)
     }
+
+    /// Like [`Self::mode`], for unsorted strings. Counting them is quicker than sorting them.
+    fn count_strings(&self) -> ScalarValue {
+        let mut counts: HashMap<&str, usize> = HashMap::default();
+        let mut strings = self.values.iter().flat_map(|part| part.as_string::<i32>()).flatten().peekable();
+        while let Some(text) = strings.next() {
+            let mut run = 1;
+            while strings.next_if_eq(&text).is_some() {
+                run += 1;
+            }
+            *counts.entry(text).or_default() += run;
+        }
+
+        let first = counts.into_iter().min_by(|(one, one_count), (other, other_count)| {
+            let order = if self.is_descending { other.cmp(one) } else { one.cmp(other) };
+            other_count.cmp(one_count).then(order)
+        });
+        ScalarValue::Utf8(first.map(|(text, _)| text.to_owned()))
+    }
 }
 
 impl Accumulator for OrderedSetAccumulator {
@@ -272,6 +309,10 @@ impl Accumulator for OrderedSetAccumulator {
         {
             return ScalarValue::try_from_array(&percentiles(self.kind, &self.near(*fraction), &[Some(*fraction)])?, 0);
         }
+        if self.kind == OrderedSetKind::Mode && self.value_type == DataType::Utf8 && !self.is_json {
+            return Ok(self.count_strings());
+        }
+
         let sorted = self.sorted()?;
         let Some(fraction) = &self.fraction else { return self.mode(&sorted) };
         match fraction {

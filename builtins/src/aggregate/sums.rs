@@ -214,7 +214,7 @@ macro_rules! delegate {
                         Box::new(GroupedAverages(self.inner.create_groups_accumulator(self.with_inner_type(args)?)?))
                     }
                     _ if args.return_type().is_floating() => {
-                        Box::new(FloatSums::new(self.inner.create_groups_accumulator(args)?))
+                        Box::new(FloatSums::new(self.inner.create_groups_accumulator(args)?, $is_average))
                     }
                     _ => self.inner.create_groups_accumulator(args)?,
                 })

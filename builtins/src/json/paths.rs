@@ -5,6 +5,7 @@ mod item;
 mod reach;
 mod parse;
 mod evaluate;
+mod plain;
 
 use std::sync::Arc;
 
@@ -16,6 +17,7 @@ use meridian_types::sqlstate::INVALID_PARAMETER_VALUE;
 use self::evaluate::{JsonPathError, SINGLETON_REQUIRED, evaluate};
 use self::item::JsonItem;
 use self::parse::ParsedJsonPath;
+use self::plain::PlainPath;
 use super::value::{JsonTree, parse};
 use crate::failures::function_error;
 use crate::form::{FormType, FunctionForm, all_valid, functions as of_forms, strings_of};
@@ -77,21 +79,35 @@ fn each<T>(
     mut result: impl FnMut(PathMatches) -> Result<Option<T>>,
 ) -> Result<Vec<Option<T>>> {
     let [values, paths, variables] = [0, 1, 2].map(|at| strings_of(&columns[at]));
-    let mut last: Option<(&str, ParsedJsonPath)> = None;
+    let mut last: Option<(&str, ParsedJsonPath, Option<PlainPath>)> = None;
     let one = |row: usize| {
         if !all_valid(columns, row) {
             return Ok(None);
         }
-        let path = match &mut last {
-            Some((text, path)) if *text == paths.value(row) => &*path,
-            last => &last.insert((paths.value(row), parse::parse(paths.value(row))?)).1,
+        let (_, path, plain) = match &mut last {
+            Some(known) if known.0 == paths.value(row) => &*known,
+            last => {
+                let path = parse::parse(paths.value(row))?;
+                let plain = PlainPath::compile(&path);
+                &*last.insert((paths.value(row), path, plain))
+            }
         };
-        let value = path.reach.parse(values.value(row))?;
         let JsonTree::Object(variables) = parse(variables.value(row))? else {
             return Err(function_error(INVALID_PARAMETER_VALUE, "\"vars\" argument is not an object"));
         };
-        let (mut items, is_silent) = (Vec::new(), columns[3].as_boolean().value(row));
+        let is_silent = columns[3].as_boolean().value(row);
         let zone = if uses_zone { Some(zone_of(columns.get(ZONE_COLUMN), row)?) } else { None };
+
+        if let Some(plain) = plain
+            && let Ok(found) = plain.find(values.value(row), "null")
+        {
+            let value = found.map(parse).transpose()?;
+            let items = value.iter().map(JsonItem::of).collect();
+            return result(PathMatches { items, has_failed: false, is_silent });
+        }
+
+        let value = path.reach.parse(values.value(row))?;
+        let mut items = Vec::new();
         let has_failed = match evaluate(path, &value, &variables, zone, needs_one, &mut items) {
             Ok(()) | Err(JsonPathError::Enough) => false,
             Err(JsonPathError::Data(_)) if is_silent => true,

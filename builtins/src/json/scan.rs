@@ -1,14 +1,14 @@
 //! Finds the parts of a jsonb as slices of its text, without a tree of the others.
 
 use memchr::memmem::Finder;
-use memchr::{memchr_iter, memchr3_iter};
 
+use super::depth::{BLOCK_BYTES, find_depth};
 use super::value::{QuotedString, needs_escapes};
 
 /// Shortest text that is searched with vector instructions. A shorter one is read sooner than a search starts.
-const SEARCHED_BYTES_MIN: usize = 64;
+const SEARCHED_BYTES_MIN: usize = BLOCK_BYTES;
 /// Members of nested objects that a search passes before it reads the text instead. Each costs a look at the text
-/// before it.
+/// on one side of it.
 const NESTED_MATCHES_MAX: usize = 2;
 
 /// Finds one key in many objects. It searches the text for `"key": `, and then checks the depth of that place.
@@ -41,32 +41,18 @@ impl KeySearch {
         for _ in 0..=NESTED_MATCHES_MAX {
             let found = start + finder.find(&bytes[start..])?;
             start = found + finder.needle().len();
-            match depth_after(&bytes[1..found]) {
-                Some(0) => return text.get(start..end_of_value(bytes, start)?),
+            // An escaped quote lies within a string.
+            if bytes[found - 1] == b'\\' {
+                break;
+            }
+            match find_depth(bytes, found) {
+                Some(1) => return text.get(start..end_of_value(bytes, start)?),
                 Some(_) => {}
                 None => break,
             }
         }
         member(text, &self.key)
     }
-}
-
-/// The number of objects that are open after these bytes; `None` if they have an escape, which may hide a quote.
-fn depth_after(bytes: &[u8]) -> Option<usize> {
-    let mut depth = 0_usize;
-    let mut quotes = 0;
-    let mut counted = 0;
-    for place in memchr3_iter(b'{', b'}', b'\\', bytes) {
-        quotes += memchr_iter(b'"', &bytes[counted..place]).count();
-        counted = place;
-        match bytes[place] {
-            b'\\' => return None,
-            _ if quotes % 2 == 1 => {}
-            b'{' => depth += 1,
-            _ => depth = depth.checked_sub(1)?,
-        }
-    }
-    Some(depth)
 }
 
 /// The value of a key in an object.

@@ -72,10 +72,7 @@ impl<'a> NumericColumn<'a> {
                 let (digits, scale) = trim_older(values[row]);
                 Numeric::of_decimal(digits, scale)
             }
-            Self::WideDecimals(values, scale) => match values[row].to_i128() {
-                Some(narrow) => Numeric::of_decimal(narrow, scale),
-                None => of_text(&values[row].to_string(), scale),
-            },
+            Self::WideDecimals(values, scale) => of_wide_decimal(values[row], scale),
             Self::Unlimited { offsets, bytes } => {
                 match decode(&bytes[offsets[row] as usize..offsets[row + 1] as usize]) {
                     Some(value) => value,
@@ -96,9 +93,13 @@ fn trim_older(mut digits: i128) -> (i128, i8) {
     (digits, scale)
 }
 
-/// Parses the digits of a decimal of 256 bits.
-fn of_text(digits: &str, scale: i8) -> Numeric {
-    let (is_negative, digits) = digits.strip_prefix('-').map_or((false, digits), |digits| (true, digits));
+pub(crate) fn of_wide_decimal(value: i256, scale: i8) -> Numeric {
+    if let Some(narrow) = value.to_i128() {
+        return Numeric::of_decimal(narrow, scale);
+    }
+
+    let text = value.to_string();
+    let (is_negative, digits) = text.strip_prefix('-').map_or((false, &*text), |digits| (true, digits));
     let digits: Vec<u8> = digits.bytes().map(|byte| byte.wrapping_sub(b'0')).collect();
     Numeric::Finite(Decimal::new(is_negative, BigNatural::of_digits(&digits), u32::try_from(scale).unwrap_or(0)))
 }

@@ -9,14 +9,16 @@ use arrow::buffer::{NullBuffer, OffsetBuffer};
 use arrow::datatypes::{DataType, Field};
 use datafusion::common::{DataFusionError, Result, ScalarValue, internal_err};
 use datafusion::logical_expr::ScalarUDF;
-use meridian_types::numeric::{Decimal, Numeric, NumericError, ShortNumeric, decode, encode, key, key_within};
+use meridian_types::numeric::{
+    Decimal, Numeric, NumericError, ShortNumeric, append_absolute, decode, encode, key, key_within,
+};
 use meridian_types::sqlstate::{DIVISION_BY_ZERO, INVALID_ARGUMENT_FOR_POWER_FUNCTION, NUMERIC_VALUE_OUT_OF_RANGE};
 use meridian_types::types::NUMERIC_DIGITS_MAX;
 
 use crate::failures::function_error;
 use crate::form::{FormType, FunctionForm, functions as of_forms};
 use crate::number::arithmetic::doubles;
-pub(crate) use crate::number::numeric_column::NumericColumn;
+pub(crate) use crate::number::numeric_column::{NumericColumn, of_wide_decimal};
 
 pub(crate) fn functions() -> Vec<Arc<ScalarUDF>> {
     use FormType::{Bytes, Exact, Unlimited};
@@ -27,10 +29,7 @@ pub(crate) fn functions() -> Vec<Arc<ScalarUDF>> {
             FORMS
         }};
     }
-    static ABSOLUTE: &[FunctionForm] = &[FunctionForm::new(&[Exact], Unlimited, |columns| {
-        each(&columns[0], |value| Some(value.absolute()), |value| Ok(absolute(value)))
-    })
-    .total()];
+    static ABSOLUTE: &[FunctionForm] = &[FunctionForm::new(&[Exact], Unlimited, drop_signs).total()];
     static DOUBLE: &[FunctionForm] = &[
         FunctionForm::new(&[Unlimited], FormType::Double, |columns| doubles(&columns[0])),
         FunctionForm::new(&[FormType::Double], FormType::Double, |columns| Ok(Arc::clone(&columns[0]))),
@@ -172,7 +171,27 @@ pub(crate) fn pairs(
     let (a, b) = (NumericColumn::of(left)?, NumericColumn::of(right)?);
 
     let general = |row| general(&a.value(row)?, &b.value(row)?).map_err(numeric_error);
-    compute(left.len(), nulls, |row| short(a.short(row)?, b.short(row)?), &general)
+    // A variance multiplies a column by itself.
+    let is_same = Arc::ptr_eq(left, right);
+    let of_row = |row| {
+        let first = a.short(row)?;
+        short(first, if is_same { first } else { b.short(row)? })
+    };
+    compute(left.len(), nulls, of_row, &general)
+}
+
+fn drop_signs(columns: &[ArrayRef]) -> Result<ArrayRef> {
+    let Some(strings) = columns[0].as_binary_opt::<i64>() else {
+        return each(&columns[0], |value| Some(value.absolute()), |value| Ok(absolute(value)));
+    };
+
+    // A sign does not change the length of a byte string.
+    let offsets = OffsetBuffer::<i64>::from_lengths(strings.offsets().lengths());
+    let mut bytes = Vec::with_capacity(offsets[strings.len()] as usize + 16);
+    for ends in strings.value_offsets().windows(2) {
+        append_absolute(strings.value_data(), ends[0] as usize..ends[1] as usize, &mut bytes);
+    }
+    Ok(Arc::new(LargeBinaryArray::try_new(offsets, bytes.into(), strings.nulls().cloned())?))
 }
 
 /// GREATEST or LEAST. Of equal numbers with different zeros the first one counts, as in PostgreSQL.

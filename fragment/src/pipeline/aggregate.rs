@@ -61,8 +61,8 @@ impl VectorAggregate {
             && node.limit_options().is_none()
             && *node.group_clustering_mode() == GroupClusteringMode::None
             && node.aggr_expr().iter().all(|function| {
-                let sorts_itself = has_keys && function.fun().name() == "array_agg";
-                (function.order_bys().is_empty() || sorts_itself)
+                let sorts_itself = function.fun().name() == "array_agg" || is_ordered_set(function);
+                (function.order_bys().is_empty() || (has_keys && sorts_itself))
                     && (!has_keys || function.groups_accumulator_supported())
             })
     }
@@ -73,10 +73,14 @@ impl VectorAggregate {
         let keys = node.group_expr().expr().iter().map(|(key, _)| compile(key)).collect::<Result<Vec<_>>>()?;
         let (mut sums, mut functions) = (FusedSums::default(), Vec::new());
         let arguments = aggregate_expressions(node.aggr_expr(), node.mode(), keys.len())?;
-        for ((function, arguments), filter) in node.aggr_expr().iter().zip(arguments).zip(node.filter_expr()) {
+        for ((function, mut arguments), filter) in node.aggr_expr().iter().zip(arguments).zip(node.filter_expr()) {
+            // An ordered set sorts by its first argument, and does not read the key that follows its arguments.
+            if !is_merge && is_ordered_set(function) {
+                arguments.truncate(function.expressions().len());
+            }
             let arguments = arguments.iter().map(compile).collect::<Result<Vec<_>>>()?;
             let filter = filter.as_ref().filter(|_| !is_merge).map(compile).transpose()?;
-            let fused = (!is_merge && filter.is_none()).then(|| sums.register(function, &arguments)).flatten();
+            let fused = (!is_merge && filter.is_none()).then(|| sums.register(function, &arguments, &input)).flatten();
             functions.push(FunctionState {
                 function: Arc::clone(function),
                 arguments,
@@ -218,4 +222,8 @@ impl FunctionState {
         };
         Ok(self.accumulator.insert(accumulator))
     }
+}
+
+fn is_ordered_set(function: &AggregateFunctionExpr) -> bool {
+    function.fun().supports_within_group_clause()
 }

@@ -8,11 +8,13 @@ use datafusion::common::{Result, ScalarValue};
 use datafusion::logical_expr::Operator;
 use datafusion::physical_expr::expressions::{BinaryExpr, Literal};
 use datafusion::physical_expr::split_conjunction;
+use meridian_proto::numeric::{leading_word, split_key};
 use meridian_proto::rows::{bits_of, bits_of_pairs};
 
 use super::expression::{VectorExpr, without_nulls};
 use super::frame::VectorFrame;
 use super::integers::{as_integers, integer_of, native_values};
+use crate::bound::numeric_column_of;
 use crate::join::{JoinExprRef, position_of};
 
 /// Rows for each passing one up to which the next comparison tests them all. That is cheaper than picking some.
@@ -27,6 +29,8 @@ pub(super) struct VectorConjunction {
 enum Comparison {
     /// A column of integers, times or decimals, and a range with both ends.
     Range(usize, i64, i64),
+    /// A column of numerics without limits, and a range of their leading words with both ends.
+    NumericRange(usize, u64, u64),
     /// A column of doubles, and a constant that is not NaN.
     Float(usize, Operator, f64),
     /// The first column is less than the second, or with `is_negated` it is not.
@@ -73,6 +77,10 @@ impl Comparison {
     fn of(term: &JoinExprRef, schema: &Schema) -> Option<Self> {
         use Operator::{Eq, Gt, GtEq, Lt, LtEq};
         let term = term.downcast_ref::<BinaryExpr>().filter(|term| matches!(term.op(), Eq | Lt | LtEq | Gt | GtEq))?;
+        if let Some(column) = numeric_column_of(term.left()) {
+            return Self::of_numerics(column, term, schema);
+        }
+
         let (column, operator) = (compared_column(term.left())?, *term.op());
         let data_type = schema.field(column).data_type();
         let Some(constant) = term.right().downcast_ref::<Literal>().map(Literal::value) else {
@@ -92,6 +100,26 @@ impl Comparison {
         })
     }
 
+    /// No key is a prefix of another one. So a constant of up to eight bytes is compared with as many of each value.
+    fn of_numerics(column: usize, term: &BinaryExpr, schema: &Schema) -> Option<Self> {
+        let ScalarValue::Binary(Some(key)) = term.right().downcast_ref::<Literal>()?.value() else { return None };
+        let (key, []) = split_key(key)? else { return None };
+        if *schema.field(column).data_type() != DataType::LargeBinary || key.len() > size_of::<u64>() {
+            return None;
+        }
+
+        let first = leading_word(key, 0..key.len());
+        let last = first | u64::MAX.unbounded_shr(8 * key.len() as u32);
+        let (low, high) = match term.op() {
+            Operator::Lt => (0, first.checked_sub(1)?),
+            Operator::LtEq => (0, last),
+            Operator::Gt => (last.checked_add(1)?, u64::MAX),
+            Operator::GtEq => (first, u64::MAX),
+            _ => (first, last),
+        };
+        Some(Self::NumericRange(column, low, high))
+    }
+
     fn is_proven(&self, frame: &VectorFrame) -> bool {
         let Self::Range(column, low, high) = *self else { return false };
         frame.value_range(column).is_some_and(|(min, max)| low <= min && max <= high)
@@ -99,7 +127,10 @@ impl Comparison {
 
     /// `None` for values that only the expression can compare.
     fn test(&self, frame: &mut VectorFrame) -> Result<Option<BooleanBuffer>> {
-        let (Self::Range(at, ..) | Self::Float(at, ..) | Self::Less { columns: [at, _], .. }) = *self;
+        let at = match *self {
+            Self::Range(at, ..) | Self::NumericRange(at, ..) | Self::Float(at, ..) => at,
+            Self::Less { columns: [at, _], .. } => at,
+        };
         if let Self::Range(_, low, high) = *self
             && let Some(bits) = frame.within(at, (low, high))
         {
@@ -108,6 +139,7 @@ impl Comparison {
         let column = frame.compact(at)?;
         let bits = match *self {
             Self::Range(_, low, high) => within(&column, low, high),
+            Self::NumericRange(_, low, high) => Some(compare_numerics(&column, low, high)),
             Self::Float(_, operator, constant) => {
                 Some(compare_floats(column.as_primitive::<Float64Type>().values(), operator, constant))
             }
@@ -134,6 +166,16 @@ fn within(column: &ArrayRef, low: i64, high: i64) -> Option<BooleanBuffer> {
         return Some(bits_of(&native_values(column), move |value: i32| (low <= value) & (value <= high)));
     }
     Some(bits_of(as_integers(column)?.values(), move |value| (low <= value) & (value <= high)))
+}
+
+fn compare_numerics(column: &ArrayRef, low: u64, high: u64) -> BooleanBuffer {
+    let strings = column.as_binary::<i64>();
+    let bytes = strings.value_data();
+
+    // The bytes after a value's key decide nothing, so the word may reach into the next value.
+    let word_at = |start: &i64| leading_word(bytes, *start as usize..*start as usize + size_of::<u64>());
+    let words: Vec<u64> = strings.value_offsets()[..strings.len()].iter().map(word_at).collect();
+    bits_of(&words, move |word| (low <= word) & (word <= high))
 }
 
 /// NaN is greater than all numbers.

@@ -14,9 +14,10 @@ use meridian_proto::rows::bits_of;
 
 use super::by_span::RowSpans;
 use super::frame::VectorFrame;
-use super::integers::IntegerExpr;
+use super::integers::{IntegerExpr, as_integers};
 use super::like::SubstringPattern;
 use crate::join::{JoinExprRef, columns_read, is_volatile, position_of};
+use crate::sorted_ranges::RangeTest;
 use crate::spans::grain_of;
 use crate::vector::{batch_of, expand};
 
@@ -32,6 +33,7 @@ pub(super) struct VectorExpr {
     pub data_type: DataType,
     pub integers: Option<IntegerExpr>,
     pattern: Option<SubstringPattern>,
+    ranges: Option<RangeTest>,
     /// The columns that the expression reads, and a schema in which all others are NULL.
     inputs: Option<(Vec<usize>, SchemaRef)>,
     /// The entries of the last dictionary, with their results if there are any.
@@ -50,6 +52,7 @@ impl VectorExpr {
             data_type,
             integers,
             pattern: SubstringPattern::of(expr),
+            ranges: RangeTest::of(expr, schema),
             inputs: None,
             by_entry: None,
             grain: OnceLock::new(),
@@ -65,6 +68,11 @@ impl VectorExpr {
             && let Some(values) = integers.evaluate(frame)?
         {
             return Ok(Arc::new(values));
+        }
+        if let Some(ranges) = &self.ranges
+            && let Some(values) = as_integers(&frame.compact(ranges.column)?)
+        {
+            return Ok(Arc::new(ranges.test(&values)));
         }
         if let Some(values) = self.by_dictionary(frame)? {
             return Ok(values);

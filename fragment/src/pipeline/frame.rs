@@ -67,6 +67,14 @@ impl VectorFrame {
         Ok(values)
     }
 
+    /// Like [`Self::compact`], but a column that was decoded before a filter comes as it is, with the remaining rows.
+    pub fn unpicked(&mut self, at: usize) -> Result<(ArrayRef, Option<UInt32Array>)> {
+        if let LazyColumn::Decoded { values, filter_count } = &self.columns[at] {
+            return Ok((Arc::clone(values), self.selections.get(*filter_count).cloned()));
+        }
+        Ok((self.compact(at)?, None))
+    }
+
     pub fn expanded(&mut self, at: usize) -> Result<ArrayRef> {
         expand(self.compact(at)?, self.schema.field(at).data_type())
     }

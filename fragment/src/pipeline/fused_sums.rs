@@ -1,20 +1,24 @@
 //! Counts and exact sums of all groups, updated in one pass over a vector. `sum` and `avg` of one expression share
 //! their sum, and all share one count of rows. So do `sum(x + 1)` and `sum(2 * x)`, which follow from the sum and
-//! the count of `x`. A sum of 2^64 values of 64 bits fits its 128 bits.
+//! the count of `x`. A sum of 2^64 values of 64 bits fits its 128 bits. Numerics without limits are added as
+//! decimals while they are short.
 
 use std::sync::Arc;
 
 use arrow::array::{Array, ArrayRef, Decimal128Array, Int64Array};
 use arrow::buffer::NullBuffer;
-use arrow::datatypes::{DECIMAL128_MAX_PRECISION, DataType};
+use arrow::datatypes::{DECIMAL128_MAX_PRECISION, DataType, Schema};
 use datafusion::common::Result;
 use datafusion::physical_expr::aggregate::AggregateFunctionExpr;
 use datafusion::physical_expr::expressions::Literal;
+use meridian_hyperfunctions::numerics::UNLIMITED;
 use meridian_proto::rows::bits_of;
 
 use super::expression::VectorExpr;
 use super::frame::VectorFrame;
 use super::integers::{IntegerExpr, digits_of, magnitude};
+use super::numerics::NumericExpr;
+use super::sum_scales::SumScales;
 use crate::states::state_column;
 
 /// Sums of one pass. Their additions overlap in the processor, and their pointers fit its registers.
@@ -44,11 +48,19 @@ pub(super) enum FusedState {
     },
 }
 
+#[derive(PartialEq)]
+enum SumArgument {
+    Integers(IntegerExpr),
+    Numerics(NumericExpr),
+}
+
 struct SumColumn {
-    argument: IntegerExpr,
+    argument: SumArgument,
     /// The greatest magnitude at which no expression of the argument overflows; `None` if it is summed as it is.
     magnitude_max: Option<i64>,
     sums: Vec<i128>,
+    /// The scales of the sums, if the argument is a numeric without limits.
+    scales: SumScales,
     /// The rows of each group that the sum lacks; empty until there is one.
     missing: Vec<i64>,
     /// Whether the last vector had too large a value, and is left to the functions' own accumulators.
@@ -57,20 +69,29 @@ struct SumColumn {
 
 impl FusedSums {
     /// `None` for a function that is not computed here.
-    pub fn register(&mut self, function: &AggregateFunctionExpr, arguments: &[VectorExpr]) -> Option<FusedState> {
+    pub fn register(
+        &mut self,
+        function: &AggregateFunctionExpr,
+        arguments: &[VectorExpr],
+        schema: &Schema,
+    ) -> Option<FusedState> {
         let ([argument], false) = (arguments, function.is_distinct()) else { return None };
         let state = match function.fun().name() {
             "count" if !argument.expr.downcast_ref::<Literal>()?.value().is_null() => FusedState::RowCount,
+            "sum" | "avg" if argument.data_type == UNLIMITED => {
+                let numerics = SumArgument::Numerics(NumericExpr::compile(&argument.expr, schema)?);
+                FusedState::Sum { column: self.column_of(numerics, None), scale: 0, factor: 1, addend: 0 }
+            }
             "sum" | "avg" | "decimal_sum" | "decimal_avg" => {
                 let scale = Some(digits_of(&argument.data_type)?.1)
                     .filter(|scale| scale.unsigned_abs() <= DECIMAL128_MAX_PRECISION)?;
                 let integers = argument.integers.as_ref()?;
-                match integers.split_linear() {
-                    Some((input, factor, addend, max)) => {
-                        FusedState::Sum { column: self.column_of(input, Some(max)), scale, factor, addend }
-                    }
-                    None => FusedState::Sum { column: self.column_of(integers, None), scale, factor: 1, addend: 0 },
-                }
+                let (input, factor, addend, magnitude_max) = match integers.split_linear() {
+                    Some((input, factor, addend, max)) => (input, factor, addend, Some(max)),
+                    None => (integers, 1, 0, None),
+                };
+                let column = self.column_of(SumArgument::Integers(input.clone()), magnitude_max);
+                FusedState::Sum { column, scale, factor, addend }
             }
             _ => return None,
         };
@@ -87,7 +108,7 @@ impl FusedSums {
         let mut whole = Vec::new();
         for column in &mut self.columns {
             column.sums.resize(group_count, 0);
-            let values = column.argument.evaluate(frame)?.filter(|values| column.can_add(values));
+            let values = column.evaluate(frame, groups)?;
             column.is_too_wide = values.is_none();
             match values {
                 Some(values) if values.null_count() == 0 => whole.push((&mut column.sums[..], values)),
@@ -117,7 +138,9 @@ impl FusedSums {
     }
 
     pub fn memory_bytes(&self) -> usize {
-        let bytes = |column: &SumColumn| 16 * column.sums.capacity() + 8 * column.missing.capacity();
+        let bytes = |column: &SumColumn| {
+            16 * column.sums.capacity() + 8 * column.missing.capacity() + column.scales.memory_bytes()
+        };
         8 * self.row_counts.capacity() + self.columns.iter().map(bytes).sum::<usize>()
     }
 
@@ -129,6 +152,10 @@ impl FusedSums {
         };
         let column = &self.columns[column];
         counts.iter_mut().zip(&column.missing).for_each(|(count, missing)| *count -= missing);
+        if let SumArgument::Numerics(_) = column.argument {
+            return column.scales.states(&column.sums, &counts);
+        }
+
         let nulls = Some(NullBuffer::new(bits_of(&counts, |count| count > 0))).filter(|nulls| nulls.null_count() > 0);
         let sum = |(sum, count): (&i128, &i64)| sum * i128::from(factor) + i128::from(*count) * i128::from(addend);
         let sums = Decimal128Array::new(column.sums.iter().zip(&counts).map(sum).collect(), nulls.clone());
@@ -139,20 +166,20 @@ impl FusedSums {
         wanted.zip(&fields).map(|(state, field)| state_column(state, field.data_type())).collect()
     }
 
-    fn column_of(&mut self, argument: &IntegerExpr, magnitude_max: Option<i64>) -> usize {
+    fn column_of(&mut self, argument: SumArgument, magnitude_max: Option<i64>) -> usize {
         let is_shared = |column: &SumColumn| {
-            column.argument == *argument && column.magnitude_max.is_some() == magnitude_max.is_some()
+            column.argument == argument && column.magnitude_max.is_some() == magnitude_max.is_some()
         };
         if let Some(at) = self.columns.iter().position(is_shared) {
             self.columns[at].magnitude_max = self.columns[at].magnitude_max.min(magnitude_max);
             return at;
         }
 
-        let argument = argument.clone();
         self.columns.push(SumColumn {
             argument,
             magnitude_max,
             sums: Vec::new(),
+            scales: SumScales::default(),
             missing: Vec::new(),
             is_too_wide: false,
         });
@@ -161,6 +188,16 @@ impl FusedSums {
 }
 
 impl SumColumn {
+    /// The values to add; `None` if one of them is too large.
+    fn evaluate(&mut self, frame: &mut VectorFrame, groups: Option<&[usize]>) -> Result<Option<Int64Array>> {
+        Ok(match &self.argument {
+            SumArgument::Integers(integers) => integers.evaluate(frame)?.filter(|values| self.can_add(values)),
+            SumArgument::Numerics(numerics) => {
+                numerics.evaluate(frame)?.and_then(|vector| self.scales.admit(&vector, groups, &mut self.sums))
+            }
+        })
+    }
+
     fn can_add(&self, values: &Int64Array) -> bool {
         self.magnitude_max.is_none_or(|max| magnitude(values.values()).is_some_and(|bound| bound <= max))
     }
@@ -264,7 +301,7 @@ mod tests {
             let call = call.schema(Arc::clone(&schema)).alias("sum").build()?;
 
             let mut sums = FusedSums::default();
-            let Some(state) = sums.register(&call, &[VectorExpr::try_new(&expr, &schema)?]) else { continue };
+            let Some(state) = sums.register(&call, &[VectorExpr::try_new(&expr, &schema)?], &schema) else { continue };
             sums.add(&mut VectorFrame::new(RowVector::Decoded(batch.clone()), schema), None, 1)?;
             if !sums.has_last_vector(state) {
                 continue;

@@ -15,6 +15,7 @@ use datafusion::physical_plan::aggregates::order::GroupClustering;
 use meridian_proto::rows::{bits_of, vectorised};
 
 use super::integers::as_integers;
+use super::key_runs::{find_runs, spread_runs};
 use super::numbering::combinations;
 use crate::vector::expand;
 
@@ -189,6 +190,17 @@ impl KeyArray {
 
 impl CodeGroups {
     fn assign(&mut self, table: &mut dyn GroupValues, keys: Vec<ArrayRef>, schema: &SchemaRef) -> Result<Vec<usize>> {
+        let Some(first_rows) = find_runs(&keys) else { return self.assign_rows(table, keys, schema) };
+        let groups = self.assign_rows(table, take_arrays(&keys, &first_rows, None)?, schema)?;
+        Ok(spread_runs(first_rows.values(), &groups, keys[0].len()))
+    }
+
+    fn assign_rows(
+        &mut self,
+        table: &mut dyn GroupValues,
+        keys: Vec<ArrayRef>,
+        schema: &SchemaRef,
+    ) -> Result<Vec<usize>> {
         let mut intern = |keys: Vec<ArrayRef>| {
             let keys = keys.into_iter().zip(schema.fields()).map(|(key, field)| expand(key, field.data_type()));
             let mut groups = Vec::new();

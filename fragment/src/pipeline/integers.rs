@@ -232,7 +232,7 @@ pub(super) fn magnitude(values: &[i64]) -> Option<i64> {
     .checked_add(1)
 }
 
-fn combine(left: &Int64Array, right: &Int64Array, operator: impl Fn(i64, i64) -> i64) -> Int64Array {
+pub(super) fn combine(left: &Int64Array, right: &Int64Array, operator: impl Fn(i64, i64) -> i64) -> Int64Array {
     let values = map_pairs(left.values(), right.values(), operator);
     Int64Array::new(values.into(), NullBuffer::union(left.nulls(), right.nulls()))
 }

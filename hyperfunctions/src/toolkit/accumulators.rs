@@ -179,7 +179,9 @@ impl GroupedSummaries {
         let groups = emit_to.take_needed(&mut self.groups);
         self.heap_bytes -= groups.iter().map(SummaryParts::heap_bytes).sum::<usize>();
 
-        let mut bytes = Vec::new();
+        // A sketch's bytes are a little fewer than its memory. Growing a buffer of that size would copy it often.
+        let sketches = groups.iter().filter(|group| matches!(group.parts[..], [ToolkitSummary::Sketch(_)]));
+        let mut bytes = Vec::with_capacity(sketches.map(|group| group.parts[0].heap_bytes()).sum());
         let mut offsets = vec![0];
         let mut nulls = NullBufferBuilder::new(groups.len());
         for mut group in groups {

@@ -2,6 +2,8 @@
 //! grow with their values, so that each percentile has the same relative error. If there are too many buckets, each two
 //! neighbours become one (Epicoco et al., "UDDSketch: Accurate Tracking of Quantiles in Data Streams", 2020).
 
+mod bytes;
+
 use datafusion::common::Result;
 use meridian_builtins::failures::function_error;
 use meridian_proto::sqlstate::INVALID_PARAMETER_VALUE;
@@ -100,20 +102,29 @@ impl PercentileSketch {
         }
     }
 
-    /// Adds ascending buckets that have seen as many merges.
+    /// Adds buckets that have seen as many merges. Their numbers ascend, and may repeat.
     fn fill(&mut self, more: &[SketchBucket]) {
         let known = self.buckets.len();
+        if known == 0 {
+            self.buckets.reserve_exact(more.len());
+        }
+
         let mut place = 0;
         for bucket in more {
-            place += self.buckets[place..known].partition_point(|own| own.number < bucket.number);
-            match self.buckets[..known].get_mut(place) {
+            place = find_place(&self.buckets[..known], place, bucket.number);
+            let own = if place < known && self.buckets[place].number == bucket.number {
+                self.buckets.get_mut(place)
+            } else {
+                self.buckets[known..].last_mut()
+            };
+            match own {
                 Some(own) if own.number == bucket.number => own.count = own.count.saturating_add(bucket.count),
                 _ => self.buckets.push(*bucket),
             }
         }
 
         // The stable sort merges the two ascending runs in one pass.
-        if self.buckets.len() > known {
+        if known > 0 && self.buckets.len() > known {
             self.buckets.sort_by_key(|bucket| bucket.number);
         }
         while self.buckets.len() as u64 > self.buckets_max {
@@ -122,15 +133,7 @@ impl PercentileSketch {
     }
 
     fn merge_neighbours(&mut self) {
-        self.merges += 1;
-        for bucket in &mut self.buckets {
-            let merged = match bucket.number.abs() {
-                size @ (0 | INFINITY | NAN) => size,
-                size => MIDDLE + (size - MIDDLE + 1).div_euclid(2),
-            };
-            bucket.number = if bucket.number < 0 { -merged } else { merged };
-        }
-
+        self.renumber(self.merges + 1);
         self.buckets.dedup_by(|next, kept| {
             let is_same = next.number == kept.number;
             if is_same {
@@ -140,13 +143,27 @@ impl PercentileSketch {
         });
     }
 
+    /// Gives the buckets the numbers that they have after so many merges. Neighbours may then have the same one.
+    fn renumber(&mut self, merges: u32) {
+        let halvings = (merges - self.merges).min(i64::BITS - 1);
+        self.merges = merges;
+        for bucket in &mut self.buckets {
+            let merged = match bucket.number.abs() {
+                size @ (0 | INFINITY | NAN) => size,
+                // Each merge halves the exponent, and rounds it up.
+                size => MIDDLE - ((MIDDLE - size) >> halvings),
+            };
+            bucket.number = if bucket.number < 0 { -merged } else { merged };
+        }
+    }
+
     pub(super) fn join(&mut self, mut other: Self) {
         self.sum += other.sum;
         while self.merges < other.merges {
             self.merge_neighbours();
         }
-        while other.merges < self.merges {
-            other.merge_neighbours();
+        if other.merges < self.merges {
+            other.renumber(self.merges);
         }
         self.fill(&other.buckets);
     }
@@ -188,6 +205,19 @@ impl PercentileSketch {
     }
 }
 
+/// The first place from `start` on whose bucket does not have a lower number.
+#[inline(always)]
+fn find_place(buckets: &[SketchBucket], start: usize, number: i64) -> usize {
+    let Some(first) = buckets.get(start) else { return start };
+
+    // Most numbers between two buckets have a bucket too, and then their distance is that of their places.
+    let guess = start.saturating_add(number.saturating_sub(first.number).max(0) as usize);
+    if buckets.get(guess).is_some_and(|bucket| bucket.number == number) {
+        return guess;
+    }
+    start + buckets[start..].partition_point(|bucket| bucket.number < number)
+}
+
 /// The number of a value's bucket. `width` is the logarithm of the growth.
 fn find_bucket(value: f64, width: f64) -> i64 {
     let bucket = match value.abs() {
@@ -219,9 +249,14 @@ fn count_buckets(mut numbers: Vec<i64>) -> Vec<SketchBucket> {
         counts[(number - least) as usize] += 1;
     }
 
-    let mut buckets = Vec::with_capacity(counts.len().min(numbers.len()));
-    let all = (least..=greatest).zip(counts).map(|(number, count)| SketchBucket { number, count });
-    buckets.extend(all.filter(|bucket| bucket.count > 0));
+    // Each place is written, and only a used one is kept. A branch would often be mispredicted.
+    let mut buckets = vec![SketchBucket::default(); counts.len().min(numbers.len())];
+    let mut used = 0;
+    for (distance, count) in counts.into_iter().enumerate() {
+        buckets[used] = SketchBucket { number: least + distance as i64, count };
+        used += usize::from(count > 0);
+    }
+    buckets.truncate(used);
     buckets
 }
 
@@ -296,6 +331,16 @@ mod tests {
         let mut merged = values.clone();
         merged.merge_neighbours();
         assert_eq!(merged.percentile(0.7), Some(f64::INFINITY));
+    }
+
+    #[test]
+    fn narrow_sketches_join_a_wide_one() {
+        let wide = || (1..=3000).map(f64::from);
+        let narrow = || (-80..80).map(|value| f64::from(value) / 4.0);
+
+        let mut whole = sketch(wide());
+        whole.join(sketch(narrow()));
+        assert_eq!(whole, sketch(wide().chain(narrow())));
     }
 
     #[test]

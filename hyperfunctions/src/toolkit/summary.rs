@@ -5,6 +5,7 @@ use meridian_builtins::failures::function_error;
 use meridian_proto::sqlstate::{
     DATA_EXCEPTION, INVALID_BINARY_REPRESENTATION, INVALID_PARAMETER_VALUE, UNDEFINED_FUNCTION,
 };
+use prost::encoding::{decode_varint, encode_varint, encoded_len_varint};
 use prost::{Message, Oneof};
 
 use super::candle::CandlestickSummary;
@@ -22,6 +23,8 @@ use super::tdigest::TDigestSketch;
 
 /// The start of a summary as TimescaleDB's toolkit writes it. No message of ours has such a first tag.
 pub(super) const TOOLKIT_TEXT: &[u8] = b"(version:1,";
+/// The first byte of a message with a sketch: its tag, above the three bits that stand for a message.
+const SKETCH_KEY: u8 = 4 << 3 | 2;
 
 #[derive(Clone, PartialEq, Oneof)]
 pub(super) enum ToolkitSummary {
@@ -65,7 +68,10 @@ struct Envelope {
 impl ToolkitSummary {
     /// Appends the summary with its length, so that several can follow one another.
     pub(super) fn write(&self, bytes: &mut Vec<u8>) {
-        prost::encoding::encode_varint(self.encoded_len() as u64, bytes);
+        if let Self::Sketch(sketch) = self {
+            return write_sketch(sketch, bytes);
+        }
+        encode_varint(self.encoded_len() as u64, bytes);
         self.encode(bytes);
     }
 
@@ -77,9 +83,13 @@ impl ToolkitSummary {
 
     /// Reads the next summary.
     pub(super) fn read(bytes: &mut &[u8]) -> Result<Self> {
-        let summary = match bytes.starts_with(TOOLKIT_TEXT) {
-            true => std::str::from_utf8(std::mem::take(bytes)).ok().and_then(TDigestSketch::parse).map(Self::Digest),
-            false => Envelope::decode_length_delimited(bytes).ok().and_then(|envelope| envelope.summary),
+        let summary = if bytes.starts_with(TOOLKIT_TEXT) {
+            std::str::from_utf8(std::mem::take(bytes)).ok().and_then(TDigestSketch::parse).map(Self::Digest)
+        } else if let Some((sketch, rest)) = read_sketch(bytes) {
+            *bytes = rest;
+            Some(Self::Sketch(sketch))
+        } else {
+            Envelope::decode_length_delimited(bytes).ok().and_then(|envelope| envelope.summary)
         };
         let is_valid = |summary: &Self| match summary {
             Self::Sketch(sketch) => sketch.is_valid(),
@@ -211,4 +221,24 @@ impl ToolkitSummary {
         let (accessor, kind) = (accessor.trim_start_matches("stats_"), self.type_name());
         function_error(UNDEFINED_FUNCTION, format!("function {accessor}({kind}) does not exist"))
     }
+}
+
+fn write_sketch(sketch: &PercentileSketch, bytes: &mut Vec<u8>) {
+    let length = sketch.count_bytes();
+    encode_varint((1 + encoded_len_varint(length as u64) + length) as u64, bytes);
+    bytes.push(SKETCH_KEY);
+    encode_varint(length as u64, bytes);
+    sketch.write_fields(bytes);
+}
+
+/// The next summary and the bytes after it, if it is a sketch and nothing else.
+fn read_sketch(mut bytes: &[u8]) -> Option<(PercentileSketch, &[u8])> {
+    let length = usize::try_from(decode_varint(&mut bytes).ok()?).ok()?;
+    let (envelope, rest) = bytes.split_at_checked(length)?;
+
+    let mut fields = envelope.strip_prefix(&[SKETCH_KEY])?;
+    if decode_varint(&mut fields).ok()? != fields.len() as u64 {
+        return None;
+    }
+    Some((PercentileSketch::read_fields(fields)?, rest))
 }

@@ -32,6 +32,7 @@ mod expressions;
 mod sets;
 mod windows;
 mod gaps;
+mod one_scale;
 mod groups;
 mod ctes;
 mod set_operations;

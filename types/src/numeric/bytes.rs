@@ -1,6 +1,9 @@
 //! Reads and writes the byte strings of numerics of any length. `layout` describes them.
 
+use std::ops::Range;
+
 use super::layout::{EXPONENT_MAX, EXPONENT_MIN, HUGE, INFINITY, MANY_ZEROS, NAN, TINY, TINY_BIAS, ZERO};
+use super::short_bytes::key_within;
 use super::{BigNatural, Decimal, Numeric, ShortNumeric};
 
 /// Most pairs whose value fits a `u128`.
@@ -43,6 +46,26 @@ pub fn encode_digits(is_negative: bool, mut digits: Vec<u8>, scale: u32, out: &m
         out[start..].iter_mut().for_each(|byte| *byte = !*byte);
     }
     encode_zeros(scale - shown, out);
+}
+
+/// Appends the byte string of the absolute value, for a value within the bytes of a column. Only its key changes.
+#[inline(always)]
+pub fn append_absolute(column: &[u8], value: Range<usize>, out: &mut Vec<u8>) {
+    let start = out.len();
+    if let Some((window, key_length)) = key_within(&column[value.start..])
+        && value.len() <= window.len()
+    {
+        // A branch on the sign would often be mispredicted.
+        let mask = u128::from(window[0] < ZERO).wrapping_neg() >> (8 * (window.len() - key_length));
+        out.extend_from_slice(&(u128::from_le_bytes(*window) ^ mask).to_le_bytes());
+        return out.truncate(start + value.len());
+    }
+
+    let bytes = &column[value];
+    out.extend_from_slice(bytes);
+    if bytes.first().is_some_and(|first| *first < ZERO) {
+        out[start..start + key(bytes).len()].iter_mut().for_each(|byte| *byte = !*byte);
+    }
 }
 
 fn encode_exponent(exponent: i64, out: &mut Vec<u8>) {

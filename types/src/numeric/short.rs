@@ -272,7 +272,7 @@ fn multiply(left: i128, right: i128) -> Option<i128> {
 
 /// Quotient and remainder. A division of 128 bits is a call, and one of 64 bits an instruction.
 #[inline(always)]
-pub(super) fn divide(dividend: u128, divisor: u128) -> (u128, u128) {
+fn divide(dividend: u128, divisor: u128) -> (u128, u128) {
     let quotient = match (u64::try_from(dividend), u64::try_from(divisor)) {
         (Ok(dividend), Ok(divisor)) => u128::from(dividend / divisor),
         _ => dividend / divisor,

@@ -338,16 +338,19 @@ impl<'a> Scope<'_, 'a> {
     }
 }
 
-/// A null is unequal to every other value, but neither less nor greater.
 fn compared(left: &JsonItem, right: &JsonItem, orders: &[Ordering], zone: Option<ZoneRules>) -> Outcome<Option<bool>> {
     if let (JsonItem::Time(left), JsonItem::Time(right)) = (left, right) {
         let order = left.compare(*right, zone).map_err(JsonPathError::Other)?;
         return Ok(order.map(|order| orders.contains(&order)));
     }
+    Ok(compare_items(left, right, orders))
+}
 
+/// Compares any items but two times. A null is unequal to every other value, but neither less nor greater.
+pub(super) fn compare_items(left: &JsonItem, right: &JsonItem, orders: &[Ordering]) -> Option<bool> {
     let has_null = matches!(left, JsonItem::Null) || matches!(right, JsonItem::Null);
     let order = left.compare(right).map(|order| orders.contains(&order));
-    Ok(order.or(has_null.then_some(orders == [Ordering::Less, Ordering::Greater])))
+    order.or(has_null.then_some(orders == [Ordering::Less, Ordering::Greater]))
 }
 
 fn read_time(item: &JsonItem, template: Option<&StandardTemplate>) -> Outcome<StandardTime> {

@@ -14,6 +14,7 @@ use meridian_proto::sqlstate::TOO_MANY_COLUMNS;
 
 use super::aggregates::{AggregateCalls, AggregateClauses};
 use super::keys::KeyPurpose;
+use super::one_scale::is_numeric_of_one_scale;
 use super::subqueries::is_correlated;
 use super::{LoweredExpr, LoweredQuery, QueryLowering, Result, filtered, lost};
 use crate::rules::sorted_inputs::keep_order;
@@ -71,7 +72,11 @@ impl QueryLowering<'_> {
     ) -> Result<(LogicalPlan, Vec<[LoweredExpr; 2]>)> {
         let (mut items, mut keys) = (Vec::new(), Vec::new());
         for (value, value_type) in values.into_iter().zip(types) {
-            let key = self.key(value.clone(), value_type, KeyPurpose::Hash)?;
+            let key = if is_numeric_of_one_scale(&value) {
+                value.clone()
+            } else {
+                self.key(value.clone(), value_type, KeyPurpose::Hash)?
+            };
             let shown = self.shown(&mut sink, value, &key, value_type)?;
             let key = self.add_call(&mut items, "key", key);
             keys.push([key.clone(), shown.unwrap_or(key)]);

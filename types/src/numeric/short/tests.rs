@@ -3,7 +3,10 @@
 use rand_chacha::ChaCha8Rng;
 use rand_chacha::rand_core::{RngCore, SeedableRng};
 
-use super::super::{NumericError, ceiling, encode_digits, floor, key, key_within, round, truncate};
+use super::super::{
+    NumericError, ScaledNumerics, append_absolute, ceiling, encode_digits, floor, key, key_within, leading_word, round,
+    truncate,
+};
 use super::*;
 
 const CASES: usize = 20_000;
@@ -93,17 +96,54 @@ fn conversions_agree_with_the_general_ones() {
 
         // The neighbours in a column must not matter, and the last value has none.
         let may_decline = value.digits.unsigned_abs() >= POWERS[36];
-        bytes.extend([random.next_u64(), random.next_u64()].map(u64::to_le_bytes).as_flattened());
+        bytes.extend([(); 3].map(|()| random.next_u64().to_le_bytes()).as_flattened());
         let key_length = key_within(&bytes[1..]).map(|(_, length)| length);
         assert_eq!(key_length, Some(key_bytes.len()).filter(|length| (3..=16).contains(length)), "{value:?}");
         for decoded in [ShortNumeric::decode(&general), ShortNumeric::decode_within(&bytes, 1..1 + general.len())] {
             assert!(decoded.map_or(may_decline, |decoded| decoded == value), "{value:?} {decoded:?}");
         }
 
+        let (mut absolute, mut expected) = (Vec::new(), Vec::new());
+        append_absolute(&bytes, 1..1 + general.len(), &mut absolute);
+        value.absolute().encode(&mut expected);
+        assert_eq!(absolute, expected, "{value:?}");
+
         let text = Numeric::from(value).to_string();
         assert!(ShortNumeric::parse(text.as_bytes()).map_or(text.len() > 19, |parsed| parsed == value), "{text}");
         assert!(value.to_double().is_none_or(|double| text.parse() == Ok(double)), "{text}");
     }
+}
+
+#[test]
+fn vectors_have_the_numbers_of_their_rows() {
+    let mut random = ChaCha8Rng::seed_from_u64(3);
+    let mut answers = 0;
+    for case in 0..CASES {
+        let values: Vec<ShortNumeric> = (0..1 + case % 2).map(|_| draw(&mut random)).collect();
+        let mut column = Vec::new();
+        let mut places = Vec::new();
+        for value in &values {
+            let start = column.len();
+            value.encode(&mut column);
+            places.push(start..column.len());
+        }
+
+        let [first, last] = [&places[0], &places[places.len() - 1]];
+        let order = leading_word(&column, first.clone()).cmp(&leading_word(&column, last.clone()));
+        assert!(order.is_eq() || order == column[first.clone()].cmp(&column[last.clone()]), "{values:?}");
+
+        let Some(vector) = ScaledNumerics::decode(&column, values.len(), |row| places[row].clone()) else {
+            assert!(values.len() > 1 || values[0].digits.unsigned_abs() >= POWERS[13], "{values:?}");
+            continue;
+        };
+        for (row, value) in values.iter().enumerate() {
+            let scale = vector.own_scales.as_ref().map_or(vector.scale, |scales| scales[row]);
+            assert_eq!(u32::from(scale), value.scale, "{values:?}");
+            assert_eq!(value.digits_at(vector.scale.into()), Some(vector.digits[row].into()), "{values:?}");
+        }
+        answers += 1;
+    }
+    assert!(answers > CASES / 4, "only {answers} answers");
 }
 
 #[test]
@@ -115,11 +155,13 @@ fn other_strings_are_declined() {
     let tiny = Numeric::Finite(Decimal::new(false, BigNatural::from(1), 70));
     let long_zero = Numeric::Finite(Decimal::new(false, BigNatural::zero(), 300));
     let huge = Numeric::Finite(Decimal::new(true, BigNatural::power_of_ten(200), 0));
-    for value in [Numeric::NaN, Numeric::Infinity, Numeric::NegInfinity, tiny, long_zero, huge] {
+    let long_one = Numeric::Finite(Decimal::new(false, BigNatural::power_of_ten(256), 256));
+    for value in [Numeric::NaN, Numeric::Infinity, Numeric::NegInfinity, tiny, long_zero, long_one, huge] {
         let mut bytes = Vec::new();
         super::super::encode(&value, &mut bytes);
         let length = bytes.len();
-        bytes.extend([0; 9]);
+        bytes.extend([0; 24]);
         assert_eq!(ShortNumeric::decode_within(&bytes, 0..length), None, "{value}");
+        assert!(ScaledNumerics::decode(&bytes, 1, |_| 0..length).is_none(), "{value}");
     }
 }
