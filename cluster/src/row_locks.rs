@@ -115,11 +115,16 @@ impl RowLockMode {
 }
 
 impl RowLocks {
-    /// Adds the locks of further rows of the same table, in the same mode.
-    pub fn append(&mut self, more: Self) {
-        assert!(self.hashes.is_empty() || self.per_row == more.per_row, "all rows have as many locks");
-        self.per_row = more.per_row;
-        self.hashes.extend(more.hashes);
+    /// The locks of several batches of one table's rows, in one mode.
+    #[must_use]
+    pub fn concat(parts: &[Self]) -> Self {
+        let per_row = parts.first().map_or(0, |part| part.per_row);
+        let mut hashes = Vec::with_capacity(parts.iter().map(|part| part.hashes.len()).sum());
+        for part in parts {
+            assert_eq!(part.per_row, per_row, "all rows have as many locks");
+            hashes.extend_from_slice(&part.hashes);
+        }
+        Self { hashes, per_row }
     }
 }
 

@@ -7,7 +7,7 @@ use std::mem::take;
 use std::sync::Arc;
 
 use arrow::array::{AsArray, RecordBatch};
-use arrow::compute::{concat_batches, filter_record_batch};
+use arrow::compute::filter_record_batch;
 use arrow::datatypes::{Schema, SchemaRef};
 use datafusion::execution::memory_pool::MemoryReservation;
 use futures::future::join_all;
@@ -17,9 +17,10 @@ use meridian_cluster::scan::with_schema;
 use meridian_cluster::split::{CellRows, split};
 use meridian_cluster::{CatalogView, RowLockMode, RowLocks, ScanPart, ScanParts};
 use meridian_engine::DeletedRows;
+use meridian_engine::nulls::concat_rows;
 use meridian_proto::catalog::Table;
 use meridian_proto::constraint::Constraint;
-use meridian_proto::row_hash::{numbers_of_times, row_hashes};
+use meridian_proto::row_hash::{numbers_of_times, row_hashes, sort_distinct};
 use meridian_proto::rows::{batch_bytes, encode_rows};
 use meridian_proto::time_cover::TimeCover;
 use meridian_proto::{ChunkId, Rejection, TransactionId, Ts, wire};
@@ -70,12 +71,13 @@ struct Round {
     bytes: usize,
 }
 
-/// Rows that are collected to become [`PendingRows`].
+/// Rows that are collected to become [`PendingRows`]. Each list has a part for each batch, since a list that grows is
+/// copied again and again.
 #[derive(Default)]
 struct CollectedRows {
-    hashes: Vec<u128>,
+    hashes: Vec<Vec<u128>>,
     cover: TimeCover,
-    locks: RowLocks,
+    locks: Vec<RowLocks>,
     identities: Vec<RecordBatch>,
     inserted: Vec<RecordBatch>,
     replaced_count: usize,
@@ -280,8 +282,8 @@ impl CollectedRows {
         rows: &RecordBatch,
         hashes: Vec<u128>,
     ) -> Result<(), Rejection> {
-        self.locks.append(mode.locks_of_rows(table, rows, &hashes)?);
-        self.hashes.extend(hashes);
+        self.locks.push(mode.locks_of_rows(table, rows, &hashes)?);
+        self.hashes.push(hashes);
         if let Some(time) = table.hypertable().and_then(|hypertable| table.schema.position_of(hypertable.time_column)) {
             let times = numbers_of_times(rows.column(time)).map_err(malformed)?;
             self.cover.extend(TimeCover::of(&times).ranges());
@@ -297,9 +299,8 @@ impl CollectedRows {
 
     fn finish(self, table: &Table, snapshot: Ts) -> Result<PendingRows, Rejection> {
         let Self { hashes, cover, locks, identities, inserted, replaced_count } = self;
-        let mut sorted = hashes.clone();
-        sorted.sort_unstable();
-        sorted.dedup();
+        let hashes = Arc::new(hashes.concat());
+        let sorted = sort_distinct(hashes.iter().copied());
 
         let mut deleted = None;
         if !sorted.is_empty() {
@@ -330,8 +331,13 @@ fn identity_positions(table: &Table) -> Vec<u32> {
 }
 
 fn concatenate(batches: &[RecordBatch], schema: &SchemaRef) -> Result<RecordBatch, Rejection> {
+    if batches.is_empty() {
+        return Ok(RecordBatch::new_empty(Arc::clone(schema)));
+    }
+
     let batches = batches.iter().map(|rows| with_schema(rows, schema)).collect::<Result<Vec<_>, _>>()?;
-    concat_batches(schema, &batches).map_err(malformed)
+    let (rows, _) = concat_rows(&batches.iter().collect::<Vec<_>>()).map_err(malformed)?;
+    Ok(rows)
 }
 
 /// The hashes of rows whose first columns are the table's.

@@ -33,10 +33,10 @@ pub struct PendingRows {
     pub deleted: Option<DeletedRowsAtSnapshot>,
     /// The new rows, encoded.
     pub inserted: Bytes,
-    /// The locks of the deleted rows.
-    pub locks: RowLocks,
+    /// The locks of the deleted rows, in parts.
+    pub locks: Vec<RowLocks>,
     /// The hash of each deleted row, in the order of `identities` and of the new versions.
-    pub hashes: Vec<u128>,
+    pub hashes: Arc<Vec<u128>>,
     /// Number of the new versions, which are the first rows of `inserted`; 0 for a DELETE.
     pub replaced_count: usize,
     /// The columns by which the gateway follows a changed row. In a table without a key, those for RETURNING.
@@ -106,7 +106,7 @@ impl PendingRowsStore {
     /// The locks of pending rows, and the rows that must be unchanged. If they are lost, their statement runs again.
     pub fn locks(&self, key: PendingKey) -> Result<(RequestedLocks, Option<DeletedRowsAtSnapshot>), Rejection> {
         let pending = self.get(key)?;
-        let RowLocks { hashes, per_row } = pending.locks.clone();
+        let RowLocks { hashes, per_row } = RowLocks::concat(&pending.locks);
         Ok((RequestedLocks { exclusive: hashes, per_row, ..RequestedLocks::default() }, pending.deleted.clone()))
     }
 
@@ -136,7 +136,10 @@ impl PendingRowsStore {
         let (found, write) = self.lock().get(&key).map(|entry| (Arc::clone(&entry.found), entry.write.clone()))?;
         write.deleted.as_ref()?;
 
-        let old = found.hashes.iter().copied().filter(|hash| !write.shed.contains(hash)).collect();
+        let mut old = Arc::clone(&found.hashes);
+        if !write.shed.is_empty() {
+            old = Arc::new(old.iter().copied().filter(|hash| !write.shed.contains(hash)).collect());
+        }
         Some(ReplacedRows { old, new: (found.replaced_count > 0).then_some(write.inserted) })
     }
 

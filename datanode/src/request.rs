@@ -10,7 +10,7 @@ use meridian_engine::{DecideTransaction, DeletedRows, ReplicaWrite, ResolvedSequ
 use meridian_fragment::{BARE_VERSION, SharedFragment, decode, decode_bare, fragment_version, leaf_of, leaves_of};
 use meridian_proto::compression::Compression;
 use meridian_proto::convert::ConvertError;
-use meridian_proto::row_hash::unpack_hashes;
+use meridian_proto::row_hash::{sort_distinct, unpack_hashes};
 use meridian_proto::{
     CatalogVersion, ChunkId, CommandId, Epoch, Rejection, SchemaVersion, Sequence, ShardId, TransactionId, Ts,
     WIRE_VERSION, wire,
@@ -427,13 +427,10 @@ impl ScanCall {
 }
 
 pub fn deleted_rows(wire: wire::DeletedRows) -> Result<Arc<DeletedRows>, Rejection> {
-    let (hashes, rest) = wire.hashes.as_chunks::<16>();
-    if !rest.is_empty() {
+    if !wire.hashes.len().is_multiple_of(size_of::<u128>()) {
         return protocol("a row hash is truncated");
     }
-    let mut hashes: Vec<u128> = hashes.iter().map(|hash| u128::from_le_bytes(*hash)).collect();
-    hashes.sort_unstable();
-    hashes.dedup();
+    let hashes = sort_distinct(unpack_hashes(&wire.hashes));
     let time = wire.time_min.zip(wire.time_max);
     let cover = wire.time_cover.as_chunks::<2>().0.iter().map(|[min, max]| (*min, *max)).collect();
     Ok(Arc::new(DeletedRows { time, cover, hashes: (!wire.all).then_some(hashes) }))

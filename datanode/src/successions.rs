@@ -34,7 +34,7 @@ const ENTRY_BYTES: usize = 320;
 #[derive(Clone)]
 pub struct ReplacedRows {
     /// The hashes of the old rows. Equal rows are listed once each.
-    pub old: Vec<u128>,
+    pub old: Arc<Vec<u128>>,
     /// The new versions in the same order, encoded; `None` for a DELETE. Other rows may follow them.
     pub new: Option<Bytes>,
 }
@@ -143,7 +143,7 @@ impl ReplacedRows {
     /// The rows of a request. Small ones are copied, since they may share the buffer of a large message.
     pub fn of_request(old: Vec<u128>, new: Option<&Bytes>) -> Self {
         let own = |new: &Bytes| if new.len() <= SMALL_BYTES_MAX { Bytes::copy_from_slice(new) } else { new.clone() };
-        Self { old, new: new.map(own) }
+        Self { old: Arc::new(old), new: new.map(own) }
     }
 
     fn bytes(&self) -> usize {
@@ -154,7 +154,7 @@ impl ReplacedRows {
 impl BatchSuccession {
     /// The positions of the old rows that pass a test.
     pub fn positions_of(&self, is_sought: impl Fn(u128) -> bool) -> Vec<u32> {
-        let numbered = (0..).zip(&self.rows.old);
+        let numbered = (0..).zip(self.rows.old.iter());
         numbered.filter(|(_, old)| is_sought(**old)).map(|(position, _)| position).collect()
     }
 

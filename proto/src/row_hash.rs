@@ -15,6 +15,8 @@ use crate::uuidv7::Uuid;
 
 /// Hash of a NULL within a list.
 const NULL_ELEMENT: u128 = 0x9e37_79b9_7f4a_7c15_f39c_c060_5ced_c834;
+/// Fewest hashes that are first distributed by their high bits. Fewer are sorted as fast without that.
+const DISTRIBUTED_HASHES_MIN: usize = 256;
 
 /// The type cannot be hashed. No column has it.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
@@ -26,13 +28,14 @@ pub fn row_hashes(columns: &[Column], arrays: &[ArrayRef], rows: usize) -> Resul
     let mut start = 0_u128;
     for Column { id, missing, .. } in columns {
         if let Some(missing) = missing {
-            each_value(missing.array(), u64::from(id.0), &mut |_, hash| start = start.wrapping_sub(hash))?;
+            each_value(missing.array(), u64::from(id.0), |_, hash| start = start.wrapping_sub(hash))?;
         }
     }
     let mut hashes = vec![start; rows];
     let filled = columns.iter().zip(arrays).filter(|(_, column)| column.null_count() < column.len());
     for (Column { id, .. }, column) in filled {
-        each_value(column, u64::from(id.0), &mut |row, hash| hashes[row] = hashes[row].wrapping_add(hash))?;
+        let sums = hashes.as_mut_slice();
+        each_value(column, u64::from(id.0), move |row, hash| sums[row] = sums[row].wrapping_add(hash))?;
     }
     Ok(hashes)
 }
@@ -43,19 +46,64 @@ pub fn pack_hashes(hashes: impl IntoIterator<Item = u128>) -> Vec<u8> {
 }
 
 /// The inverse of [`pack_hashes`]. A truncated last hash is left out.
-pub fn unpack_hashes(bytes: &[u8]) -> impl Iterator<Item = u128> {
+pub fn unpack_hashes(bytes: &[u8]) -> impl ExactSizeIterator<Item = u128> + Clone {
     bytes.as_chunks::<16>().0.iter().copied().map(u128::from_le_bytes)
+}
+
+/// The distinct hashes in ascending order, as a tombstone has them. Hashes are spread evenly, so their high bits tell
+/// nearly where each belongs. Only the few with the same high bits are compared.
+pub fn sort_distinct(hashes: impl ExactSizeIterator<Item = u128> + Clone) -> Vec<u128> {
+    let mut sorted = if hashes.len() < DISTRIBUTED_HASHES_MIN {
+        let mut few: Vec<u128> = hashes.collect();
+        few.sort_unstable();
+        few
+    } else {
+        sort_by_high_bits(hashes)
+    };
+    sorted.dedup();
+    sorted
+}
+
+fn sort_by_high_bits(hashes: impl ExactSizeIterator<Item = u128> + Clone) -> Vec<u128> {
+    let bit_count = hashes.len().ilog2() - 1;
+    let group_of = |hash: u128| ((hash >> 64) as u64 >> (64 - bit_count)) as usize;
+
+    // Each group's count becomes its start, and then its end.
+    let mut positions = vec![0_usize; 1 << bit_count];
+    for hash in hashes.clone() {
+        positions[group_of(hash)] += 1;
+    }
+    let mut total = 0;
+    for position in &mut positions {
+        let count = *position;
+        *position = total;
+        total += count;
+    }
+
+    let mut sorted = vec![0; total];
+    for hash in hashes {
+        let position = &mut positions[group_of(hash)];
+        sorted[*position] = hash;
+        *position += 1;
+    }
+
+    let mut start = 0;
+    for end in positions {
+        sorted[start..end].sort_unstable();
+        start = end;
+    }
+    sorted
 }
 
 /// The hash of each value. That of a NULL means nothing.
 pub fn value_hashes(values: &ArrayRef, seed: u64) -> Result<Vec<u128>, UnhashableType> {
     let mut hashes = vec![0; values.len()];
-    each_value(values, seed, &mut |row, hash| hashes[row] = hash)?;
+    each_value(values, seed, |row, hash| hashes[row] = hash)?;
     Ok(hashes)
 }
 
 /// Calls `add` with the hash of each value. NULLs are skipped.
-fn each_value(array: &ArrayRef, seed: u64, add: &mut dyn FnMut(usize, u128)) -> Result<(), UnhashableType> {
+fn each_value(array: &ArrayRef, seed: u64, mut add: impl FnMut(usize, u128)) -> Result<(), UnhashableType> {
     let hash = |bytes: &[u8]| xxh3_128_with_seed(bytes, seed);
     match array.data_type() {
         DataType::Boolean => {
@@ -102,10 +150,28 @@ fn each_value(array: &ArrayRef, seed: u64, add: &mut dyn FnMut(usize, u128)) -> 
             let width = fixed.primitive_width().ok_or_else(|| UnhashableType(fixed.clone()))?;
             let data = array.to_data();
             let bytes = &data.buffers()[0].as_slice()[data.offset() * width..];
-            each_valid_row(array, |row| add(row, hash(&bytes[row * width..][..width])));
+            match width {
+                4 => each_value_of_width::<4>(array, bytes, seed, add),
+                8 => each_value_of_width::<8>(array, bytes, seed, add),
+                _ => each_valid_row(array, |row| add(row, hash(&bytes[row * width..][..width]))),
+            }
         }
     }
     Ok(())
+}
+
+/// With a constant width, the hash function shrinks to a few multiplications within the loop.
+fn each_value_of_width<const WIDTH: usize>(
+    array: &ArrayRef,
+    bytes: &[u8],
+    seed: u64,
+    mut add: impl FnMut(usize, u128),
+) {
+    let values = &bytes.as_chunks::<WIDTH>().0[..array.len()];
+    match array.nulls() {
+        Some(nulls) => nulls.valid_indices().for_each(|row| add(row, xxh3_128_with_seed(&values[row], seed))),
+        None => values.iter().enumerate().for_each(|(row, value)| add(row, xxh3_128_with_seed(value, seed))),
+    }
 }
 
 fn each_valid_row(array: &ArrayRef, mut visit: impl FnMut(usize)) {
@@ -117,7 +183,7 @@ fn each_valid_row(array: &ArrayRef, mut visit: impl FnMut(usize)) {
 
 fn element_hashes(elements: &ArrayRef) -> Result<Vec<u128>, UnhashableType> {
     let mut hashes = vec![NULL_ELEMENT; elements.len()];
-    each_value(&make_array(elements.to_data()), 0, &mut |row, hash| hashes[row] = hash)?;
+    each_value(&make_array(elements.to_data()), 0, |row, hash| hashes[row] = hash)?;
     Ok(hashes)
 }
 
@@ -202,6 +268,27 @@ mod tests {
         for (row, hash) in all.iter().enumerate() {
             let one: Vec<ArrayRef> = columns().iter().map(|column| column.slice(row, 1)).collect();
             assert_eq!(hashes(&one), [*hash], "a slice");
+        }
+    }
+
+    #[test]
+    fn a_number_has_the_hash_of_its_bytes() {
+        let narrow: ArrayRef = Arc::new(Int32Array::from(vec![Some(1), None, Some(-7)]));
+        let wide: ArrayRef = Arc::new(Int64Array::from(vec![2, 3, i64::MIN]));
+        let first = xxh3_128_with_seed(&3_i64.to_le_bytes(), 2);
+        let second =
+            xxh3_128_with_seed(&(-7_i32).to_le_bytes(), 1).wrapping_add(xxh3_128_with_seed(&i64::MIN.to_le_bytes(), 2));
+        assert_eq!(hashes(&[narrow.slice(1, 2), wide.slice(1, 2)]), [first, second]);
+    }
+
+    #[test]
+    fn hashes_are_sorted_as_a_plain_sort_would() {
+        for count in [0, 1, 255, 256, 257, 5000] {
+            for shift in [0, 3, 70, 127] {
+                let hash = |number: u32| xxh3_128_with_seed(&(number % 3000).to_le_bytes(), 0) >> shift;
+                let expected: std::collections::BTreeSet<u128> = (0..count).map(hash).collect();
+                assert_eq!(sort_distinct((0..count).map(hash)), Vec::from_iter(expected));
+            }
         }
     }
 

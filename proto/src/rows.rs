@@ -12,6 +12,9 @@
 
 #![cfg_attr(not(test), deny(clippy::cast_possible_truncation, clippy::cast_sign_loss))]
 
+mod flat;
+mod empty_columns;
+
 use std::collections::HashMap;
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::slice;
@@ -23,9 +26,11 @@ use arrow::datatypes::{DataType, FieldRef, SchemaRef};
 use arrow::ipc::reader::read_record_batch;
 use arrow::ipc::writer::{DictionaryTracker, IpcDataGenerator, IpcWriteContext, IpcWriteOptions};
 use arrow::ipc::{MessageHeader, root_as_message};
-use bytes::{BufMut, Bytes, BytesMut};
+use bytes::Bytes;
 use meridian_types::slices::own_bytes;
 
+use self::empty_columns::PickedColumns;
+use self::flat::FlatBody;
 use crate::rejection::Rejection;
 
 const PREFIX_BYTES: usize = 8;
@@ -45,6 +50,13 @@ impl From<RowsError> for Rejection {
 
 /// Encodes a batch. Its columns must not be dictionary-encoded.
 pub fn encode_rows(batch: &RecordBatch) -> Result<Bytes, RowsError> {
+    match FlatBody::of(batch) {
+        Some(body) => assemble(body.describe().finished_data(), body.size_bytes(), |zeros| body.write(zeros)),
+        None => encode_by_arrow(batch),
+    }
+}
+
+fn encode_by_arrow(batch: &RecordBatch) -> Result<Bytes, RowsError> {
     let mut tracker = DictionaryTracker::new(false);
     let options = IpcWriteOptions::default();
     let mut context = IpcWriteContext::default();
@@ -54,16 +66,20 @@ pub fn encode_rows(batch: &RecordBatch) -> Result<Bytes, RowsError> {
     if !dictionaries.is_empty() {
         return Err(RowsError("a dictionary-encoded column".to_owned()));
     }
-    let message = encoded.ipc_message;
-    let padding = message.len().next_multiple_of(8) - message.len();
-    let length = u32::try_from(message.len() + padding).map_err(|_| RowsError("message too long".to_owned()))?;
-    let mut bytes = BytesMut::with_capacity(PREFIX_BYTES + message.len() + padding + encoded.arrow_data.len());
-    bytes.put_u32_le(length);
-    bytes.put_u32_le(0);
-    bytes.put_slice(&message);
-    bytes.put_bytes(0, padding);
-    bytes.put_slice(&encoded.arrow_data);
-    Ok(bytes.freeze())
+    assemble(&encoded.ipc_message, encoded.arrow_data.len(), |zeros| zeros.copy_from_slice(&encoded.arrow_data))
+}
+
+/// The prefix, the message, and a body that is written over zeros.
+fn assemble(message: &[u8], body_bytes: usize, write_body: impl FnOnce(&mut [u8])) -> Result<Bytes, RowsError> {
+    let message_bytes = message.len().next_multiple_of(8);
+    let length = u32::try_from(message_bytes).map_err(|_| RowsError("message too long".to_owned()))?;
+    let body_start = PREFIX_BYTES + message_bytes;
+
+    let mut bytes = vec![0; body_start + body_bytes];
+    bytes[..4].copy_from_slice(&length.to_le_bytes());
+    bytes[PREFIX_BYTES..][..message.len()].copy_from_slice(message);
+    write_body(&mut bytes[body_start..]);
+    Ok(bytes.into())
 }
 
 /// The size of a batch's own rows. Its buffers may be shared with others.
@@ -114,8 +130,17 @@ pub fn decode_rows(bytes: &Bytes, schema: &SchemaRef) -> Result<RecordBatch, Row
         return Err(RowsError("an impossible row count".to_owned()));
     }
     check_nodes(batch, schema)?;
-    let read =
-        || read_record_batch(&Buffer::from(body), batch, schema.clone(), &HashMap::new(), None, &message.version());
+
+    let read = || {
+        let picked = PickedColumns::of(batch, schema);
+        let positions = picked.as_ref().map(|picked| picked.positions.as_slice());
+        let body = Buffer::from(body);
+        let rows = read_record_batch(&body, batch, schema.clone(), &HashMap::new(), positions, &message.version())?;
+        match picked {
+            Some(picked) => picked.complete(&rows, schema),
+            None => Ok(rows),
+        }
+    };
     // Arrow panics on batches that it could not have encoded itself. These bytes may be anything.
     match catch_unwind(AssertUnwindSafe(read)) {
         Ok(decoded) => decoded.map_err(|error| RowsError(error.to_string())),
@@ -267,7 +292,10 @@ pub fn vectorised<T>(work: impl FnOnce() -> T) -> T {
 mod tests {
     use std::sync::Arc;
 
-    use arrow::array::{ArrayRef, Int64Array, ListArray, StringArray};
+    use arrow::array::{
+        ArrayRef, BooleanArray, Decimal128Array, FixedSizeBinaryArray, Int16Array, Int64Array, LargeBinaryArray,
+        ListArray, StringArray, new_null_array,
+    };
     use arrow::datatypes::{Int32Type, Schema};
 
     use super::*;
@@ -286,6 +314,46 @@ mod tests {
             Arc::new(lists),
         ];
         RecordBatch::try_new(Arc::new(schema), columns).unwrap()
+    }
+
+    /// Six flat types: without NULLs, with a NULL in every third row, and `empty_count` times without a value.
+    fn flat_batch(empty_count: usize) -> RecordBatch {
+        let mut columns: Vec<ArrayRef> = Vec::new();
+        for has_nulls in [false, true] {
+            let numbers = || (0..100_i16).map(move |row| if has_nulls && row % 3 == 1 { None } else { Some(row) });
+            let pairs = || numbers().map(|number| number.map(i16::to_le_bytes));
+            columns.extend::<[ArrayRef; 6]>([
+                Arc::new(numbers().collect::<Int16Array>()),
+                Arc::new(numbers().map(|number| number.map(i128::from)).collect::<Decimal128Array>()),
+                Arc::new(numbers().map(|number| number.map(|number| number % 5 == 0)).collect::<BooleanArray>()),
+                Arc::new(numbers().map(|number| number.map(|number| number.to_string())).collect::<StringArray>()),
+                Arc::new(pairs().collect::<LargeBinaryArray>()),
+                Arc::new(FixedSizeBinaryArray::try_from_sparse_iter_with_size(pairs(), 2).unwrap()),
+            ]);
+        }
+        for position in 0..6 * empty_count {
+            columns.push(new_null_array(columns[position % 6].data_type(), 100));
+        }
+        RecordBatch::try_from_iter_with_nullable(columns.into_iter().map(|column| ("column", column, true))).unwrap()
+    }
+
+    #[test]
+    fn flat_rows_have_the_bytes_of_arrows_writer() {
+        for (start, row_count) in [(0, 100), (0, 0), (5, 0), (0, 1), (3, 70), (16, 9), (97, 3)] {
+            let rows = flat_batch(1).slice(start, row_count);
+            assert!(FlatBody::of(&rows).is_some());
+            assert_eq!(encode_rows(&rows).unwrap(), encode_by_arrow(&rows).unwrap(), "{row_count} rows from {start}");
+        }
+    }
+
+    #[test]
+    fn empty_columns_of_one_type_share_their_decoded_array() {
+        for (start, row_count) in [(0, 100), (1, 1), (5, 0), (3, 70)] {
+            let rows = flat_batch(20).slice(start, row_count);
+            let decoded = decode_rows(&encode_rows(&rows).unwrap(), rows.schema_ref()).unwrap();
+            assert_eq!(decoded, rows);
+            assert!(Arc::ptr_eq(decoded.column(12), decoded.column(18)));
+        }
     }
 
     #[test]

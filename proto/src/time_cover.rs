@@ -1,7 +1,7 @@
 //! A few ranges that contain the times of changed rows. They keep a late row apart from the current ones, so that a
 //! continuous aggregate need not recompute the buckets in between.
 
-use arrow::array::Int64Array;
+use arrow::array::{Array, Int64Array};
 use arrow::compute::{max, min};
 
 /// Most ranges of a cover. One transaction then takes at most half of a chunk's invalidations.
@@ -26,10 +26,16 @@ impl TimeCover {
         }
         let shift = (span.ilog2() + 1).saturating_sub(CELLS.ilog2());
         let mut cells = [(i64::MAX, i64::MIN); CELLS];
-        for time in times.iter().flatten() {
+        let widen_cell = |time: i64| {
             let cell = &mut cells[(time.abs_diff(first) >> shift) as usize];
             *cell = (cell.0.min(time), cell.1.max(time));
+        };
+        if times.null_count() == 0 {
+            times.values().iter().copied().for_each(widen_cell);
+        } else {
+            times.iter().flatten().for_each(widen_cell);
         }
+
         let mut used = Self(cells.into_iter().filter(|(min, max)| min <= max).collect());
         used.close_gaps(span / SPAN_PARTS);
         used.ranges().collect()

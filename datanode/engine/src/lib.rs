@@ -12,7 +12,7 @@ pub mod layout;
 
 pub mod error;
 
-mod nulls;
+pub mod nulls;
 
 pub mod objects;
 pub mod scan;

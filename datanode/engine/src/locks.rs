@@ -23,6 +23,10 @@ const FEW_HASHES: usize = 4096;
 /// Hashes of one transaction that enter the chunks' common tables, some 10 MB. Each is removed singly at the release,
 /// which stops the node's other writers. Further hashes go into the transaction's own sets.
 const COMMON_HASHES_MAX: usize = 1 << 17;
+/// Fewest hashes of a request that are not entered into a table until another transaction comes to their chunk.
+const DEFERRED_HASHES_MIN: usize = 1024;
+/// Hashes of one transaction up to which that is done. Entering them all stops the node's other writers for some 50 ms.
+const DEFERRED_HASHES_MAX: usize = 1 << 21;
 /// The hash that an insert without keys shares, so that a lock on the whole chunk waits for it.
 const NO_KEY: u64 = 0;
 
@@ -50,6 +54,20 @@ struct ChunkLocks {
     own_sets: BTreeMap<TransactionId, LockSets>,
     /// The lock on the whole chunk, for as long as its round can revoke it.
     revocable_whole: Option<RevocableWhole>,
+    /// Granted requests of the chunk's only holder that are in none of the tables and lists above, in their order. A
+    /// bulk write mostly ends before anybody asks for one of its locks.
+    deferred: Vec<(Grant, RequestedLocks)>,
+}
+
+/// The circumstances in which a request for hashes was granted.
+#[derive(Clone, Copy)]
+struct Grant {
+    transaction: TransactionId,
+    round: Option<u64>,
+    /// Whether the transaction had no other lock in the chunk.
+    is_first: bool,
+    /// Whether the transaction had few enough hashes for the common tables.
+    is_small: bool,
 }
 
 struct RevocableWhole {
@@ -64,9 +82,19 @@ impl ChunkLocks {
         self.own_sets.get(&transaction).is_some_and(|sets| sets.all)
     }
 
+    fn has_others(&self, transaction: TransactionId) -> bool {
+        self.grants.keys().any(|holder| *holder != transaction)
+    }
+
     /// Adds hashes that no other transaction holds. Returns the number of those that are new.
-    fn add(&mut self, transaction: TransactionId, wanted: &RequestedLocks, is_common: bool) -> usize {
-        let listed = &mut self.grants.entry(transaction).or_default().locks;
+    fn add(&mut self, grant: Grant, wanted: &RequestedLocks) -> usize {
+        let transaction = grant.transaction;
+        let has_own_set = self.own_sets.get(&transaction).is_some_and(|sets| !sets.exclusive.is_empty());
+        let is_common = grant.is_small && !has_own_set;
+
+        let granted = self.grants.entry(transaction).or_default();
+        granted.begin_request(wanted.mark, grant.round, grant.is_first);
+        let listed = &mut granted.locks;
         let earlier_count = listed.count();
 
         // No key has this hash, so the mere grant is enough: a lock on the whole chunk waits for it.
@@ -86,6 +114,7 @@ impl ChunkLocks {
             }
         } else {
             let own = &mut self.own_sets.entry(transaction).or_default().exclusive;
+            own.reserve(wanted.exclusive.len());
             let new = wanted.exclusive.iter().filter(|hash| !self.owners.contains_key(*hash) && own.insert(**hash));
             listed.exclusive.extend(new);
         }
@@ -134,6 +163,11 @@ impl LockTable {
         round: Option<u64>,
         now: Instant,
     ) -> Result<(), Vec<TransactionId>> {
+        let is_deferred = self.may_defer(chunk, transaction, wanted);
+        if !is_deferred {
+            self.enter_deferred(chunk);
+        }
+
         let had_all = self.chunks.get(&chunk).is_some_and(|locks| locks.has_all(transaction));
         let takes_all = !had_all && (wanted.all || self.is_too_much(chunk, transaction, wanted));
         if takes_all && !wanted.all && round.is_some() {
@@ -166,15 +200,46 @@ impl LockTable {
             return Ok(());
         }
 
-        let has_own_set = locks.own_sets.get(&transaction).is_some_and(|sets| !sets.exclusive.is_empty());
-        let is_common = !has_own_set && holder.granted + wanted.count() <= COMMON_HASHES_MAX;
-        locks.grants.entry(transaction).or_default().begin_request(wanted.mark, round, is_first);
-        holder.granted += locks.add(transaction, wanted, is_common);
+        let is_small = holder.granted + wanted.count() <= COMMON_HASHES_MAX;
+        let grant = Grant { transaction, round, is_first, is_small };
+        if is_deferred {
+            locks.grants.entry(transaction).or_default();
+            locks.deferred.push((grant, wanted.clone()));
+            holder.granted += wanted.count();
+        } else {
+            holder.granted += locks.add(grant, wanted);
+        }
         Ok(())
+    }
+
+    /// Whether a request can be granted without a look at its hashes, and is worth that.
+    fn may_defer(&self, chunk: ChunkId, transaction: TransactionId, wanted: &RequestedLocks) -> bool {
+        if wanted.all || !wanted.shared.is_empty() {
+            return false;
+        }
+
+        let locks = self.chunks.get(&chunk);
+        let is_bulk = wanted.count() >= DEFERRED_HASHES_MIN || locks.is_some_and(|locks| !locks.deferred.is_empty());
+        if !is_bulk || locks.is_some_and(|locks| locks.has_others(transaction)) {
+            return false;
+        }
+
+        let granted = self.holders.get(&transaction).map_or(0, |holder| holder.granted);
+        granted + wanted.count() <= DEFERRED_HASHES_MAX
+    }
+
+    /// Adds a chunk's deferred requests as if they came now. This must precede any use of its exclusive hashes.
+    fn enter_deferred(&mut self, chunk: ChunkId) {
+        let Some(locks) = self.chunks.get_mut(&chunk) else { return };
+        for (grant, wanted) in std::mem::take(&mut locks.deferred) {
+            let repeated_count = wanted.count() - locks.add(grant, &wanted);
+            self.holders.entry(grant.transaction).and_modify(|holder| holder.granted -= repeated_count);
+        }
     }
 
     /// Releases the locks that a round has added. A later request may rely on them, and so makes them final.
     pub fn revoke(&mut self, chunk: ChunkId, transaction: TransactionId, round: u64) {
+        self.enter_deferred(chunk);
         self.revoke_whole(chunk, transaction, round);
 
         let Some(last) = self.grants(chunk, transaction).and_then(|grants| grants.last) else { return };
@@ -203,6 +268,7 @@ impl LockTable {
     /// Releases those of these locks that the transaction's last request in the chunk has added, unless that request
     /// has a later mark.
     pub fn release_added(&mut self, chunk: ChunkId, transaction: TransactionId, mark: u64, hashes: &LockHashes) {
+        self.enter_deferred(chunk);
         let grants = self.grants(chunk, transaction).filter(|grants| grants.newest_mark() <= mark);
         let Some(last) = grants.and_then(|grants| grants.last) else { return };
 
@@ -221,6 +287,7 @@ impl LockTable {
         marks: RangeInclusive<u64>,
         only: Option<&LockHashes>,
     ) {
+        self.enter_deferred(chunk);
         let Some(grants) = self.grants(chunk, transaction) else { return };
         if grants.newest_mark() <= *marks.end()
             && let Some(start) = grants.position_of(*marks.start())
@@ -280,11 +347,14 @@ impl LockTable {
 
     /// Checks that no other transaction holds a conflicting lock.
     pub fn check(
-        &self,
+        &mut self,
         chunk: ChunkId,
         transaction: TransactionId,
         wanted: &RequestedLocks,
     ) -> Result<(), Vec<TransactionId>> {
+        if self.chunks.get(&chunk).is_some_and(|locks| locks.has_others(transaction)) {
+            self.enter_deferred(chunk);
+        }
         self.check_all(chunk, transaction, wanted, wanted.all)
     }
 
@@ -299,7 +369,7 @@ impl LockTable {
         // A presumed lock stands for unknown keys and rows. An insert without keys conflicts with none of them.
         let names_rows = takes_all || !wanted.exclusive.is_empty() || wanted.shared.iter().any(|hash| *hash != NO_KEY);
         let mut holders: BTreeSet<TransactionId> = of_chunk.filter(|_| names_rows).map(|(_, holder)| *holder).collect();
-        match self.chunks.get(&chunk).filter(|locks| locks.grants.keys().any(|holder| *holder != transaction)) {
+        match self.chunks.get(&chunk).filter(|locks| locks.has_others(transaction)) {
             None => {}
             Some(locks) if takes_all => holders.extend(locks.grants.keys()),
             Some(locks) => {
@@ -394,6 +464,7 @@ impl LockTable {
 #[cfg(test)]
 mod tests {
     use meridian_proto::{ProducerId, Sequence};
+    use xxhash_rust::xxh3::xxh3_64;
 
     use super::*;
     use crate::pace::executor::now;
@@ -456,6 +527,44 @@ mod tests {
     }
 
     #[test]
+    fn deferred_requests_act_like_entered_ones() {
+        for seed in 0..100_u64 {
+            let mut tables = [LockTable::default(), LockTable::default()];
+            for step in 1..=12_u64 {
+                let random = xxh3_64(&(seed * 100 + step).to_le_bytes());
+                let pick = |shift: u32, count: u64| (random >> shift) % count;
+                let hash = |number: u64| (number + 1).wrapping_mul(0x9e37_79b9_7f4a_7c15);
+                let start = pick(8, 4) * 512;
+                let count = if pick(16, 4) == 0 { 1 } else { DEFERRED_HASHES_MIN as u64 };
+                let hashes: Vec<u64> = (start..start + count).map(hash).collect();
+                let wanted = RequestedLocks { mark: step, ..exclusive(&hashes) };
+
+                let answers = tables.each_mut().map(|table| {
+                    match pick(0, 12) {
+                        0 => table.revoke(CHUNK, id(1), step - 1),
+                        1 => table.release_marked(CHUNK, id(1), pick(24, step)..=step, None),
+                        2 => table.release_added(CHUNK, id(1), step, &hashes.iter().copied().collect()),
+                        3 => _ = table.release(id(1 + pick(24, 2))),
+                        4 => return table.check(CHUNK, id(3), &wanted),
+                        5 => return table.acquire(CHUNK, id(2), &wanted, now()),
+                        _ => return table.acquire_in_round(CHUNK, id(1), &wanted, Some(step), now()),
+                    }
+                    Ok(())
+                });
+                assert_eq!(answers[0], answers[1], "step {step} of seed {seed}");
+                tables[1].enter_deferred(CHUNK);
+            }
+
+            let held = tables.map(|mut table| {
+                table.enter_deferred(CHUNK);
+                let hashes = table.grants(CHUNK, id(1)).map(|grants| grants.locks.common.clone());
+                (hashes, table.holders.get(&id(1)).map(|holder| holder.granted))
+            });
+            assert_eq!(held[0], held[1], "seed {seed}");
+        }
+    }
+
+    #[test]
     fn a_late_revocation_releases_nothing() {
         let mut table = LockTable::default();
         table.acquire_in_round(CHUNK, id(1), &exclusive(&[1]), Some(1), now()).unwrap();
@@ -466,7 +575,7 @@ mod tests {
         assert!([1, 2].iter().all(|hash| table.check(CHUNK, id(2), &exclusive(&[*hash])).is_err()));
     }
 
-    fn is_free(table: &LockTable, hash: u64) -> bool {
+    fn is_free(table: &mut LockTable, hash: u64) -> bool {
         table.check(CHUNK, id(9), &exclusive(&[hash])).is_ok()
     }
 
@@ -478,13 +587,13 @@ mod tests {
         table.acquire(CHUNK, id(1), &RequestedLocks { mark: 3, ..exclusive(&[3, 4]) }, now()).unwrap();
 
         table.release_marked(CHUNK, id(1), 2..=2, None);
-        assert!(!is_free(&table, 2), "the release is late");
+        assert!(!is_free(&mut table, 2), "the release is late");
 
         table.release_marked(CHUNK, id(1), 3..=3, Some(&[3, 4].into_iter().collect()));
-        assert_eq!([1, 2, 3, 4].map(|hash| is_free(&table, hash)), [false, false, false, true]);
+        assert_eq!([1, 2, 3, 4].map(|hash| is_free(&mut table, hash)), [false, false, false, true]);
 
         table.release_marked(CHUNK, id(1), 2..=4, None);
-        assert_eq!([1, 2, 3, 4].map(|hash| is_free(&table, hash)), [false, true, true, true]);
+        assert_eq!([1, 2, 3, 4].map(|hash| is_free(&mut table, hash)), [false, true, true, true]);
         assert_eq!(table.check(CHUNK, id(2), &shared(&[1])), Ok(()));
     }
 
@@ -495,7 +604,7 @@ mod tests {
         table.acquire(CHUNK, id(1), &wanted, now()).unwrap();
 
         table.release_added(CHUNK, id(1), 0, &wanted.of_changed_rows(&[1, 2], &[2]));
-        assert_eq!([1, 11, 2, 12].map(|hash| is_free(&table, hash)), [false, false, true, true]);
+        assert_eq!([1, 11, 2, 12].map(|hash| is_free(&mut table, hash)), [false, false, true, true]);
     }
 
     #[test]

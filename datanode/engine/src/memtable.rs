@@ -159,7 +159,7 @@ impl Memtable {
         for intent_rows in self.contents.take_intent(transaction) {
             self.intent_bytes -= intent_rows.bytes;
             let IntentRows { mut batch, command, bytes, .. } = intent_rows;
-            if let Some(left) = own.left(&batch, |_| RowOrigin::Intent(transaction, command, None))? {
+            if let Some(left) = own.left(&batch, RowOrigin::Intent(transaction, command, None))? {
                 let before = batch.num_rows();
                 batch = filter_record_batch(&batch, &BooleanArray::new(left, None))?;
                 self.rows -= (before - batch.num_rows()) as u64;

@@ -1,7 +1,9 @@
 //! MVCC tombstones. A tombstone names rows by their values (R19), or all rows of a time range. It hides only rows that
 //! its statement saw, not equal rows that are written later. Deleted rows stay in place; readers skip them.
 
-use std::cell::Cell;
+mod hash_filter;
+
+use std::cell::{Cell, OnceCell};
 use std::sync::Arc;
 
 use arrow::array::{Array, ArrayRef, Int64Array, RecordBatch};
@@ -11,10 +13,15 @@ use meridian_proto::schema::TableSchema;
 use meridian_proto::time_cover::TimeCover;
 use meridian_proto::{ColumnId, CommandId, TransactionId, Ts};
 
+use self::hash_filter::HashFilter;
 use crate::visibility::{IntentOutcome, ReaderView};
 
 /// Number of tombstones that are matched with a batch row by row. Sorting its hashes costs about as much.
 const PASSES_MAX: usize = 8;
+/// Rows that are tested against a tombstone's filter in the time that one of its hashes is searched among theirs.
+const ROWS_PER_SEARCH: usize = 8;
+/// Fewest hashes of a tombstone with a filter. Fewer are searched about as fast.
+const FILTERED_HASHES_MIN: usize = 64;
 
 /// Memory of a tombstone beside its hashes: the tombstone itself, and its entry in the hits of a segment or batch.
 const TOMBSTONE_OVERHEAD_BYTES: usize = 256;
@@ -98,6 +105,8 @@ pub struct RowTombstone {
     commit: Cell<Option<Ts>>,
     /// Whether the transaction was rolled back to a savepoint before this tombstone.
     is_undone: Cell<bool>,
+    /// A filter of many hashes, from the first test of a row on.
+    filter: OnceCell<HashFilter>,
 }
 
 /// Origin of a row, which decides whether a tombstone's statement saw it.
@@ -118,7 +127,15 @@ impl RowTombstone {
         rows: Arc<DeletedRows>,
         commit: Option<Ts>,
     ) -> Self {
-        Self { transaction, command, snapshot, rows, commit: Cell::new(commit), is_undone: Cell::new(false) }
+        Self {
+            transaction,
+            command,
+            snapshot,
+            rows,
+            commit: Cell::new(commit),
+            is_undone: Cell::new(false),
+            filter: OnceCell::new(),
+        }
     }
 
     #[must_use]
@@ -154,6 +171,16 @@ impl RowTombstone {
             RowOrigin::Intent(transaction, command, _) if transaction == self.transaction => command < self.command,
             RowOrigin::Intent(_, _, commit) => commit.is_some_and(|commit| commit <= self.snapshot),
         }
+    }
+
+    /// Whether the tombstone names a row, and its statement saw it.
+    pub(crate) fn hits(&self, row: &CandidateRow) -> bool {
+        self.saw(row.origin) && self.filter().is_none_or(|filter| filter.may_contain(row.hash)) && self.rows.names(row)
+    }
+
+    fn filter(&self) -> Option<&HashFilter> {
+        let hashes = self.rows.hashes.as_deref().filter(|hashes| hashes.len() >= FILTERED_HASHES_MIN)?;
+        Some(self.filter.get_or_init(|| HashFilter::of(hashes)))
     }
 
     /// Whether the statement saw an earlier tombstone. Every reader that sees this one then sees that one, too.
@@ -216,13 +243,18 @@ impl<'a> CandidateRows<'a> {
         };
         let was_seen = |row: &u32| is_then(*row as usize) && tombstone.saw(origin(*row as usize));
         self.passes += 1;
-        if let Some(wanted) = rows.hashes.as_ref().filter(|wanted| self.passes > PASSES_MAX && wanted.len() < self.rows)
+        if self.passes > PASSES_MAX
+            && let Some(wanted) = &rows.hashes
+            && wanted.len() * ROWS_PER_SEARCH < self.rows
         {
             return Ok(self.with_hashes(wanted)?.into_iter().filter(was_seen).collect());
         }
         let mut hits: Vec<u32> = (0..self.rows as u32).filter(was_seen).collect();
         if let Some(wanted) = rows.hashes.as_ref().filter(|_| !hits.is_empty()) {
             let hashes = self.hashes()?;
+            if let Some(filter) = tombstone.filter() {
+                hits.retain(|row| filter.may_contain(hashes[*row as usize]));
+            }
             hits.retain(|row| wanted.binary_search(&hashes[*row as usize]).is_ok());
         }
         Ok(hits)

@@ -223,11 +223,7 @@ impl TombstoneList {
     #[must_use]
     pub fn hitting(&self, row: &CandidateRow, span: LsnSpan) -> Vec<Rc<RowTombstone>> {
         let entries = self.0.borrow();
-        let wide = span
-            .of(&entries.wide)
-            .iter()
-            .filter(|(_, tombstone)| tombstone.saw(row.origin) && tombstone.rows.names(row))
-            .cloned();
+        let wide = span.of(&entries.wide).iter().filter(|(_, tombstone)| tombstone.hits(row)).cloned();
         entries.listed_under(row, span).into_iter().chain(wide).map(|(_, tombstone)| tombstone).collect()
     }
 }
@@ -306,11 +302,7 @@ impl<'a> TombstoneFilter<'a> {
     }
 
     /// Mask of the rows that are not deleted; `None`: none is deleted. The batch must have all columns of the table.
-    pub fn left(
-        &self,
-        batch: &RecordBatch,
-        origin: impl Fn(usize) -> RowOrigin,
-    ) -> Result<Option<BooleanBuffer>, ArrowError> {
+    pub fn left(&self, batch: &RecordBatch, origin: RowOrigin) -> Result<Option<BooleanBuffer>, ArrowError> {
         if self.seen.is_empty() || batch.num_rows() == 0 {
             return Ok(None);
         }
@@ -319,11 +311,11 @@ impl<'a> TombstoneFilter<'a> {
         if self.seen.len() > batch.num_rows() {
             let listed = self.listed.get_or_init(|| (1..).map(Lsn).zip(self.seen.iter().cloned()).collect());
             for (row, is_deleted) in is_deleted.iter_mut().enumerate() {
-                *is_deleted = !listed.hitting(&candidates.row(row, origin(row))?, LsnSpan::ALL).is_empty();
+                *is_deleted = !listed.hitting(&candidates.row(row, origin)?, LsnSpan::ALL).is_empty();
             }
         } else {
-            for tombstone in &self.seen {
-                candidates.hits(tombstone, &origin)?.into_iter().for_each(|row| is_deleted[row as usize] = true);
+            for tombstone in self.seen.iter().filter(|tombstone| tombstone.saw(origin)) {
+                candidates.hits(tombstone, |_| origin)?.into_iter().for_each(|row| is_deleted[row as usize] = true);
             }
         }
         Ok(is_deleted.contains(&true).then(|| BooleanBuffer::collect_bool(is_deleted.len(), |row| !is_deleted[row])))

@@ -32,3 +32,18 @@ async fn an_update_by_node_keeps_the_rows_that_it_has_moved_onto_equal_ones() {
     sql.run("CALL distributed_exec('UPDATE t SET dev = dev + 1')").await;
     assert_eq!(sql.rows("SELECT count(*), count(DISTINCT dev), min(dev), max(dev) FROM t").await, ["40|40|2|41"]);
 }
+
+#[tokio::test]
+async fn a_bulk_upsert_locks_and_replaces_just_its_rows() {
+    let node = ServerNode::start();
+    let (sql, other) = (node.connect().await, node.connect().await);
+    sql.run("CREATE TABLE t (id int PRIMARY KEY, n int); INSERT INTO t SELECT generate_series(1, 4000), 0").await;
+
+    let upsert = "INSERT INTO t SELECT generate_series(1, 3000), 1 ON CONFLICT (id) DO UPDATE SET n = t.n + 1";
+    sql.run(&format!("BEGIN; {upsert}; {upsert}; SAVEPOINT s; DELETE FROM t WHERE id > 2000; ROLLBACK TO s")).await;
+    let free = "SELECT count(*), min(id) FROM (SELECT id FROM t FOR UPDATE SKIP LOCKED) free";
+    other.wait_for(free, &["1000|3001"]).await;
+
+    sql.run("COMMIT").await;
+    assert_eq!(other.rows("SELECT n, count(*) FROM t GROUP BY n ORDER BY n").await, ["0|1000", "2|3000"]);
+}

@@ -16,13 +16,15 @@ use meridian_proto::{TransactionId, Ts};
 use super::findings::MemtableRead;
 use crate::index::{IndexLookup, hashes_of};
 use crate::keys::{SoughtKeys, combined, fingerprints_at};
-use crate::tombstone::{CandidateRows, RowOrigin};
+use crate::tombstone::{CandidateRow, CandidateRows, RowOrigin};
 use crate::tombstone_list::LsnSpan;
 
 /// Rows that one reader adds to a hash table, about. It scans the others, since the shard cannot yield meanwhile.
 const ADDED_ROWS_MAX: usize = 128 << 10;
 /// Rows beyond two for each sought value that a reader tests one by one. It finds more of them faster by a scan.
 const TESTED_ROWS_MAX: usize = 256;
+/// Rows of a whole batch that are hashed in the time that one takes alone.
+const ROWS_PER_SINGLE_HASH: usize = 64;
 /// Most hash tables over the same rows. Each combination of columns has its own.
 const TABLES_MAX: usize = 8;
 /// The end of a chain.
@@ -87,6 +89,15 @@ struct Search<'a, T, O> {
     tests_left: usize,
     /// Whether the reader has missed a row, or a tombstone of a row that it has found.
     has_unseen: bool,
+    /// The batches whose rows were matched with tombstones, by the numbers of their first rows.
+    hashed: BTreeMap<usize, HashedBatch<'a>>,
+}
+
+/// A batch's rows are hashed one by one, until that has cost as much as hashing all of them.
+#[derive(Default)]
+struct HashedBatch<'a> {
+    single_count: usize,
+    all: Option<CandidateRows<'a>>,
 }
 
 /// The result of a search for keys in memory.
@@ -122,9 +133,7 @@ impl HashIndexes {
         let Some(table) = table_of(tables.entry(intent).or_default(), positions) else { return Ok(batches) };
         let before = table.bytes();
         let (covered, rest) = batches.split_at(table.extend(batches, reading.schema, ADDED_ROWS_MAX)?);
-        let tests_left = TESTED_ROWS_MAX + 2 * hashes.len();
-        let mut search =
-            Search { batches: covered, reading, origin, found: Vec::new(), tested: 0, tests_left, has_unseen: false };
+        let mut search = Search::new(covered, reading, origin, TESTED_ROWS_MAX + 2 * hashes.len());
         let searched = hashes.iter().try_for_each(|hash| table.search(*hash, &mut search));
         self.bytes.set(self.bytes.get() + table.bytes() - before);
         searched?;
@@ -174,9 +183,8 @@ impl HashIndexes {
             true => table.chains.keys().copied().filter(|hash| keys.fingerprints.contains(hash)).collect(),
             false => keys.fingerprints.iter().copied().filter(|hash| table.chains.contains_key(hash)).collect(),
         };
-        let (before, tests_left) = (table.bytes(), usize::MAX);
-        let mut search =
-            Search { batches, reading, origin, found: Vec::new(), tested: 0, tests_left, has_unseen: false };
+        let before = table.bytes();
+        let mut search = Search::new(batches, reading, origin, usize::MAX);
         let searched = shared.into_iter().try_for_each(|hash| table.search(hash, &mut search));
         self.bytes.set(self.bytes.get() + table.bytes() - before);
         searched?;
@@ -283,15 +291,28 @@ impl Table {
     }
 }
 
-impl<T: RowNumbering, O: Fn(&T, usize) -> Option<RowOrigin>> Search<'_, T, O> {
-    fn batch_of(&self, number: usize) -> &T {
+impl<'a, T: RowNumbering, O: Fn(&T, usize) -> Option<RowOrigin>> Search<'a, T, O> {
+    fn new(batches: &'a [T], reading: &'a MemtableRead<'a>, origin: O, tests_left: usize) -> Self {
+        Self {
+            batches,
+            reading,
+            origin,
+            found: Vec::new(),
+            tested: 0,
+            tests_left,
+            has_unseen: false,
+            hashed: BTreeMap::new(),
+        }
+    }
+
+    fn batch_of(&self, number: usize) -> &'a T {
         &self.batches[self.batches.partition_point(|rows| rows.end() <= number)]
     }
 
     /// Notes a row if it is visible. Returns the commit timestamp of its tombstone, if that is known.
     fn test(&mut self, number: usize) -> Result<Option<Ts>, ArrowError> {
         self.tested += 1;
-        let MemtableRead { view, tombstones, schema, time, .. } = *self.reading;
+        let MemtableRead { view, tombstones, .. } = *self.reading;
         let rows = self.batch_of(number);
         let Some(origin) = (self.origin)(rows, number - rows.first()) else {
             self.has_unseen = true;
@@ -299,14 +320,27 @@ impl<T: RowNumbering, O: Fn(&T, usize) -> Option<RowOrigin>> Search<'_, T, O> {
         };
         let mut hitting = Vec::new();
         if !tombstones.is_empty() {
-            let row = rows.batch().slice(number - rows.first(), 1);
-            hitting = tombstones.hitting(&CandidateRows::try_new(&row, schema, time)?.row(0, origin)?, LsnSpan::ALL);
+            hitting = tombstones.hitting(&self.hash_row(rows, number - rows.first(), origin)?, LsnSpan::ALL);
         }
         if hitting.iter().all(|tombstone| !tombstone.is_seen(view)) {
             self.found.push(number);
             self.has_unseen |= !hitting.is_empty();
         }
         Ok(hitting.iter().filter_map(|tombstone| tombstone.commit()).min())
+    }
+
+    fn hash_row(&mut self, rows: &'a T, row: usize, origin: RowOrigin) -> Result<CandidateRow, ArrowError> {
+        let MemtableRead { schema, time, .. } = *self.reading;
+        let hashed = self.hashed.entry(rows.first()).or_default();
+        if let Some(all) = &mut hashed.all {
+            return all.row(row, origin);
+        }
+
+        hashed.single_count += 1;
+        if hashed.single_count * ROWS_PER_SINGLE_HASH < rows.batch().num_rows() {
+            return CandidateRows::try_new(&rows.batch().slice(row, 1), schema, time)?.row(0, origin);
+        }
+        hashed.all.insert(CandidateRows::try_new(rows.batch(), schema, time)?).row(row, origin)
     }
 
     /// Adds the rows that were found, projected and in order of arrival.

@@ -40,7 +40,7 @@ pub struct SortedBatches {
     at: usize,
 }
 
-/// Sorts the rows. Takes about 100 ns a row.
+/// Sorts the rows by series and time.
 pub async fn sorted(rows: UnsortedBatches, schema: &TableSchema, sort: &SortKey) -> Result<SortedBatches, ArrowError> {
     let position = |id: &_| {
         let missing = || ArrowError::SchemaError(format!("sort column {id} is not in the table"));
@@ -91,13 +91,17 @@ impl SortedBatches {
     async fn gather(&self, range: std::ops::Range<usize>) -> Result<(RecordBatch, Option<Vec<u64>>), ArrowError> {
         let order = &self.order[range];
         // Only batches that contribute rows are used: few, when rows arrive in order of series.
-        let mut used: Vec<u32> = order.iter().map(|(batch, _)| *batch).collect();
-        used.sort_unstable();
-        used.dedup();
-        let mut slot_of = vec![0; self.rows.batches.len()];
-        used.iter().enumerate().for_each(|(slot, batch)| slot_of[*batch as usize] = slot);
-        let indices: Vec<(usize, usize)> =
-            order.iter().map(|(batch, row)| (slot_of[*batch as usize], *row as usize)).collect();
+        let mut used: Vec<u32> = Vec::new();
+        let mut slot_of: Vec<Option<usize>> = vec![None; self.rows.batches.len()];
+        let index_of = |(batch, row): &(u32, u32)| {
+            let slot = slot_of[*batch as usize].get_or_insert_with(|| {
+                used.push(*batch);
+                used.len() - 1
+            });
+            (*slot, *row as usize)
+        };
+        let indices: Vec<(usize, usize)> = order.iter().map(index_of).collect();
+
         let mut columns: Vec<ArrayRef> = Vec::with_capacity(self.rows.schema.fields().len());
         let mut nulls = NullColumns::new(indices.len());
         for column in 0..self.rows.schema.fields().len() {
@@ -150,10 +154,25 @@ struct SeriesNumbers {
     keys: Vec<Box<[u8]>>,
     /// Earlier number of a key with the same hash.
     previous: Vec<Option<u32>>,
+    /// For each number, the one that has followed it last.
+    followers: Vec<u32>,
+    /// Number of the last key.
+    last: u32,
 }
 
 impl SeriesNumbers {
+    /// Rows mostly come series by series, or in the same order of series for each time. Both need no hashing.
     fn number(&mut self, key: &[u8]) -> u32 {
+        let last = self.last as usize;
+        self.last = match self.followers.get(last) {
+            Some(follower) if *self.keys[*follower as usize] == *key => *follower,
+            _ => self.number_by_hash(key),
+        };
+        self.followers[last] = self.last;
+        self.last
+    }
+
+    fn number_by_hash(&mut self, key: &[u8]) -> u32 {
         let hash = xxh3_64(key);
         let latest = self.by_hash.get(&hash).copied();
         let mut candidate = latest;
@@ -166,6 +185,7 @@ impl SeriesNumbers {
         let number = u32::try_from(self.keys.len()).expect("fewer series than rows, fewer rows than 4 billion");
         self.keys.push(key.into());
         self.previous.push(latest);
+        self.followers.push(number);
         self.by_hash.insert(hash, number);
         number
     }
@@ -197,62 +217,101 @@ impl Hasher for IdentityHasher {
     }
 }
 
-/// One row while it is sorted.
-#[derive(Clone, Copy)]
-struct SortEntry {
-    time: i64,
-    batch: u32,
-    row: u32,
+/// The rows of one series within the order of all rows.
+struct SeriesRun {
+    /// The position behind the rows that were placed so far.
+    end: usize,
+    last_time: i64,
+    is_sorted: bool,
 }
 
 async fn order_of(rows: &UnsortedBatches, time: Option<usize>, series: &Series) -> Result<Vec<(u32, u32)>, ArrowError> {
-    // Counting sort by rank keeps the order of arrival.
+    let mut times = Vec::with_capacity(rows.batches.len());
+    for batch in &rows.batches {
+        times.push(time.map_or(Ok(Times::Absent), |position| Times::of(batch.column(position)))?);
+        breathe().await;
+    }
+
     let row_count = rows.batches.iter().map(RecordBatch::num_rows).sum();
-    let mut starts = vec![0_usize; series.ranks.len() + 1];
-    if series.of_row.is_empty() {
-        starts[1] = row_count;
-    }
-    for number in &series.of_row {
-        starts[series.ranks[*number as usize] as usize + 1] += 1;
-    }
-    (1..starts.len()).for_each(|rank| starts[rank] += starts[rank - 1]);
+    let mut runs = start_runs(series);
     breathe().await;
 
-    let mut keyed = vec![SortEntry { time: 0, batch: 0, row: 0 }; row_count];
-    let mut next = starts.clone();
-    let mut arrival = 0;
-    for (number, batch) in rows.batches.iter().enumerate() {
-        let times = time.map(|position| Times::of(batch.column(position))).transpose()?;
-        for row in 0..batch.num_rows() {
-            let rank = series.of_row.get(arrival).map_or(0, |number| series.ranks[*number as usize] as usize);
-            let time = times.as_ref().map_or(0, |times| times.get(row));
-            keyed[next[rank]] = SortEntry { time, batch: number as u32, row: row as u32 };
-            next[rank] += 1;
-            arrival += 1;
-            if arrival % STEP_ROWS == 0 {
-                breathe().await;
-            }
+    // A counting sort by rank keeps the order of arrival.
+    let mut order = vec![(0, 0); row_count];
+    let mut numbers = series.of_row.iter();
+    for (index, batch) in rows.batches.iter().enumerate() {
+        for start in (0..batch.num_rows()).step_by(STEP_ROWS) {
+            let step = start..batch.num_rows().min(start + STEP_ROWS);
+            let ranks = std::iter::repeat_with(|| numbers.next().map_or(0, |number| series.ranks[*number as usize]));
+            place_rows(step.zip(ranks), index as u32, &times[index], &mut runs, &mut order);
+            breathe().await;
         }
     }
+
+    let mut start = 0;
     let mut since_pause = 0;
-    for range in starts.windows(2) {
-        let rows = &mut keyed[range[0]..range[1]];
-        if !rows.is_sorted_by_key(|row| row.time) {
-            rows.sort_by_key(|row| row.time);
+    for run in runs {
+        if !run.is_sorted {
+            sort_by_time(&mut order[start..run.end], &times);
         }
-        since_pause += rows.len();
+        since_pause += run.end - start;
+        start = run.end;
         if since_pause >= STEP_ROWS {
             since_pause = 0;
             breathe().await;
         }
     }
-    Ok(keyed.into_iter().map(|row| (row.batch, row.row)).collect())
+    Ok(order)
+}
+
+/// An empty run for each series, by rank. Each ends where the rows of its series will begin.
+fn start_runs(series: &Series) -> Vec<SeriesRun> {
+    let mut counts = vec![0_usize; series.ranks.len()];
+    for number in &series.of_row {
+        counts[series.ranks[*number as usize] as usize] += 1;
+    }
+
+    let mut runs = Vec::with_capacity(counts.len());
+    let mut start = 0;
+    for count in counts {
+        runs.push(SeriesRun { end: start, last_time: i64::MIN, is_sorted: true });
+        start += count;
+    }
+    runs
+}
+
+/// Appends rows of a batch to their runs. Each row comes with the rank of its series.
+fn place_rows(
+    rows: impl Iterator<Item = (usize, u32)>,
+    batch: u32,
+    times: &Times<'_>,
+    runs: &mut [SeriesRun],
+    order: &mut [(u32, u32)],
+) {
+    for (row, rank) in rows {
+        let run = &mut runs[rank as usize];
+        let time = times.get(row);
+        order[run.end] = (batch, row as u32);
+        *run = SeriesRun { end: run.end + 1, last_time: time, is_sorted: run.is_sorted && run.last_time <= time };
+    }
+}
+
+/// Rows of one time keep their order. `times` has those of each batch.
+fn sort_by_time(rows: &mut [(u32, u32)], times: &[Times<'_>]) {
+    let with_time = |(batch, row): &(u32, u32)| (times[*batch as usize].get(*row as usize), (*batch, *row));
+    let mut timed: Vec<(i64, (u32, u32))> = rows.iter().map(with_time).collect();
+    timed.sort_by_key(|(time, _)| *time);
+    for (row, (_, sorted)) in rows.iter_mut().zip(timed) {
+        *row = sorted;
+    }
 }
 
 /// A time column as numbers; NULL is the least.
 enum Times<'a> {
     Native(&'a [i64], Option<&'a arrow::buffer::NullBuffer>),
     Widened(Vec<i64>),
+    /// The table has no time column.
+    Absent,
 }
 
 impl<'a> Times<'a> {
@@ -281,6 +340,7 @@ impl<'a> Times<'a> {
             Self::Native(values, nulls) if nulls.is_none_or(|nulls| nulls.is_valid(row)) => values[row],
             Self::Native(..) => i64::MIN,
             Self::Widened(values) => values[row],
+            Self::Absent => 0,
         }
     }
 }

@@ -137,7 +137,7 @@ fn encode_rows(rows: &RowsBody, bytes: &mut Vec<u8>) {
     if let Some(deleted) = &rows.deleted {
         put_time(bytes, deleted.time);
         put(bytes, &[deleted.hashes.as_ref().map_or(u64::MAX, |hashes| hashes.len() as u64)]);
-        deleted.hashes.iter().flatten().for_each(|hash| bytes.extend_from_slice(&hash.to_le_bytes()));
+        bytes.extend(deleted.hashes.as_deref().unwrap_or_default().iter().flat_map(|hash| hash.to_le_bytes()));
     }
 }
 

@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use arrow::array::{
     ArrayRef, ArrowPrimitiveType, BinaryArray, BooleanArray, FixedSizeBinaryArray, LargeBinaryArray, ListArray,
-    PrimitiveArray, StringArray, UInt32Array, new_null_array,
+    PrimitiveArray, StringArray, UInt32Array,
 };
 use arrow::buffer::{BooleanBuffer, NullBuffer, OffsetBuffer};
 use arrow::compute::take;
@@ -21,6 +21,7 @@ use super::encoding::selection::PageSelection;
 use super::encoding::{DECODED_BYTES_MAX, DecodeFailure, DecodeInput, PageEncoding, bitmap, check_decoded_bytes};
 use super::encoding::{constant, dictionary, integers, split};
 use super::page::{PageParts, unframe};
+use crate::nulls::NullColumns;
 
 const WRONG_ENCODING: DecodeFailure = DecodeFailure("the page's encoding does not fit the column's type");
 
@@ -31,12 +32,22 @@ pub fn decode_page(page: &[u8], sql_type: &SqlType, rows: usize) -> Result<Array
 
 /// Decodes the wanted rows of a page (without its checksum).
 pub fn decode_rows(page: &[u8], sql_type: &SqlType, selection: &PageSelection<'_>) -> Result<ArrayRef, DecodeFailure> {
+    decode_column(page, sql_type, selection, &mut NullColumns::new(selection.count()))
+}
+
+/// Like [`decode_rows`], for one of several columns of the same rows. Those without a value share an array of `empty`.
+pub fn decode_column(
+    page: &[u8],
+    sql_type: &SqlType,
+    selection: &PageSelection<'_>,
+    empty: &mut NullColumns,
+) -> Result<ArrayRef, DecodeFailure> {
     let values_max = values_bytes_max(sql_type, selection.rows());
     let PageParts { encoding, mask, values } = unframe(page, selection.rows(), values_max)?;
     if encoding == PageEncoding::Null {
         // Offsets and values of NULLs take memory too: at most 16 bytes each.
         check_decoded_bytes(selection.count(), 16)?;
-        return Ok(new_null_array(&sql_type.arrow(), selection.count()));
+        return Ok(empty.of_type(&sql_type.arrow()));
     }
     let nulls = mask.map(|mask| BooleanBuffer::new(mask.into(), 0, selection.rows()));
     let mut input = DecodeInput::new(&values);
@@ -50,7 +61,7 @@ pub fn decode_rows(page: &[u8], sql_type: &SqlType, selection: &PageSelection<'_
     // Most series of a sparse table have no value in a column.
     if !selection.is_whole() && nulls.as_ref().is_some_and(|nulls| nulls.null_count() == nulls.len()) {
         check_decoded_bytes(selection.count(), 16)?;
-        return Ok(new_null_array(&sql_type.arrow(), selection.count()));
+        return Ok(empty.of_type(&sql_type.arrow()));
     }
     let mut page = Page { encoding, selection, nulls, input };
     let array = page.array(sql_type)?;

@@ -411,7 +411,7 @@ impl<F: DiskFile> SegmentReader<F> {
             arrays.push(match position {
                 Some(at) if is_empty(*at) => nulls.of_type(&column.sql_type.arrow()),
                 None if column.missing.is_none() => nulls.of_type(&column.sql_type.arrow()),
-                Some(at) => self.decode(place(*at), &self.footer.columns()[*at].1, selection, &stored)?,
+                Some(at) => self.decode(place(*at), &self.footer.columns()[*at].1, selection, &stored, &mut nulls)?,
                 None => {
                     column.missing_values(selection.count()).map_err(|error| EngineError::Rows(error.to_string()))?
                 }
@@ -491,8 +491,9 @@ impl<F: DiskFile> SegmentReader<F> {
         sql_type: &SqlType,
         selection: &PageSelection<'_>,
         stored: &StoredPages,
+        empty: &mut NullColumns,
     ) -> Result<ArrayRef, EngineError> {
-        let decoded = decode::decode_rows(stored.get(place), sql_type, selection);
+        let decoded = decode::decode_column(stored.get(place), sql_type, selection, empty);
         decoded.map_err(|flaw| self.damage(place, flaw.0))
     }
 

@@ -3,6 +3,7 @@
 //! Vectors have compact forms. Decimals that are stored as integers come as `Int64`. Strings that are stored with a
 //! dictionary come as a dictionary array, whose keys are never NULL: NULL has an entry.
 
+use std::borrow::Cow;
 use std::ops::Range;
 use std::path::Path;
 use std::sync::{Arc, OnceLock};
@@ -51,8 +52,8 @@ pub struct SharedPage {
 enum OpenPage {
     /// A page without zstd whose blocks are decoded alone, and the type as which they are.
     Blocks(Arc<[u8]>, SqlType),
-    /// A page without zstd, which ends with the bytes of its strings.
-    Strings { page: Arc<[u8]>, offsets: Vec<i32>, nulls: Option<BooleanBuffer> },
+    /// A page without zstd, or its decompressed values. Both end with the bytes of the strings.
+    Strings { page: Box<dyn AsRef<[u8]> + Send + Sync>, offsets: Vec<i32>, nulls: Option<BooleanBuffer> },
     /// All rows that the reader may ask for.
     Decoded(ArrayRef),
 }
@@ -203,6 +204,7 @@ impl SharedPage {
         let decoded = match self.opened.get() {
             Some(Ok(OpenPage::Blocks(page, sql_type))) => decode_rows(page, sql_type, &selection),
             Some(Ok(OpenPage::Strings { page, offsets, nulls })) => {
+                let page = (**page).as_ref();
                 let strings = &page[page.len() - offsets[self.row_count] as usize..];
                 let nulls = nulls.clone().map(|nulls| NullBuffer::new(selection.pick_bits(nulls)));
                 bytes_array(bytes::pick(offsets, strings, &selection), &self.column.sql_type, nulls)
@@ -282,7 +284,7 @@ impl SharedPage {
                     decode_rows(page, sql_type, &PageSelection::new(self.row_count, std::slice::from_ref(&(0..1))))?;
                 OpenPage::Decoded(dictionary(DictionaryColumn { entries, codes: vec![0; all.count()], nulls: None })?)
             }
-            Some(Bytes) if is_string => open_strings(plain()?, self.row_count)?,
+            Some(Bytes) if is_string => open_strings(page, self.row_count)?,
             Some(Plain | Constant | Packed | Binned | Scaled | Ordered) => OpenPage::Blocks(plain()?, sql_type.clone()),
             _ => OpenPage::Decoded(decode_rows(page, sql_type, all)?),
         })
@@ -304,12 +306,17 @@ fn narrow_scaled_floats(page: &[u8], sql_type: &SqlType, all: &PageSelection<'_>
     Some(NarrowPage::scaled(&integers, power, nulls, data_type))
 }
 
-fn open_strings(page: Arc<[u8]>, rows: usize) -> Result<OpenPage, DecodeFailure> {
-    let PageParts { mask, values, .. } = page::unframe(&page, rows, DECODED_BYTES_MAX)?;
+fn open_strings(page: &Arc<[u8]>, rows: usize) -> Result<OpenPage, DecodeFailure> {
+    let PageParts { mask, values, .. } = page::unframe(page, rows, DECODED_BYTES_MAX)?;
     let mut input = DecodeInput::new(&values);
     let offsets = bytes::decode_offsets(&mut input, rows)?;
     input.take(offsets[rows] as usize)?;
     input.finish()?;
+
+    let page: Box<dyn AsRef<[u8]> + Send + Sync> = match values {
+        Cow::Owned(decompressed) => Box::new(decompressed),
+        Cow::Borrowed(_) => Box::new(Arc::clone(page)),
+    };
     Ok(OpenPage::Strings { offsets, nulls: mask.map(|mask| BooleanBuffer::new(mask.into(), 0, rows)), page })
 }
 

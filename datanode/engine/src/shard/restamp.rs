@@ -155,7 +155,7 @@ impl UnseenRows {
             let (batch, _) = body.added.decode(&schema.arrow())?;
             let left = |seen: &[Rc<RowTombstone>], origin: RowOrigin| {
                 let tombstones = TombstoneFilter::new(seen.to_vec(), schema, self.time);
-                tombstones.left(&batch, |_| origin).map_err(|error| error.to_string())
+                tombstones.left(&batch, origin).map_err(|error| error.to_string())
             };
             let Some(spared) = left(&blind, RowOrigin::Committed(Ts(0)))? else { continue };
             let kept = left(&own, RowOrigin::Intent(body.transaction, body.command, None))?;

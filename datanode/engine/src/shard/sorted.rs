@@ -14,7 +14,7 @@ use std::rc::Rc;
 use std::sync::Arc;
 
 use arrow::array::RecordBatch;
-use arrow::datatypes::{Schema, SchemaRef};
+use arrow::datatypes::SchemaRef;
 use arrow::error::ArrowError;
 use arrow::row::SortField;
 use futures::future::join;
@@ -124,14 +124,14 @@ impl<D: Disk> SortedStream<D> {
             return Err(Rejection::Protocol("a sorted scan of no chunk".to_owned()));
         };
         let sorted_by = sorted_by(scan.order, first, &scan.scans[0].columns)?;
-        let fields = first.columns.iter().map(|column| column.sql_type.field(&column.name, !column.not_null));
+        let projected = first.arrow.project(&scan.scans[0].columns).map_err(flaw)?;
         let reading = SortedContext {
             disk: inner.disk.clone(),
             opened: Rc::clone(&inner.opened),
             cache: Rc::clone(&inner.scan_cache),
             predicates: scan.predicates,
             sorted_by: Rc::new(sorted_by),
-            projected: Arc::new(Schema::new(fields.collect::<Vec<_>>())),
+            projected: Arc::new(projected),
             row_bytes: row_bytes(&first.columns),
             parts: Vec::new(),
             held: ScanMemory::new(&inner.scan_budget),

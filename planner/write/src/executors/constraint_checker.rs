@@ -25,7 +25,7 @@ mod point_rounds;
 mod single;
 mod joined_changes;
 
-use std::collections::{BTreeMap, HashSet, VecDeque};
+use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -56,6 +56,7 @@ use crate::parts::deferred::DeferredConstraints;
 use crate::parts::pending_rows::PendingRows;
 use crate::parts::referenced_keys::ReferencedKeys;
 use crate::parts::replaced::ReplacedRows;
+use crate::parts::unique::KeyHashSet;
 use crate::plan::KeySearch;
 use crate::statement_snapshot::{StatementSnapshot, meta_deadline};
 
@@ -99,7 +100,7 @@ pub(crate) struct ConstraintChecker {
     /// Referenced keys that were found, and are locked.
     pub referenced: ReferencedKeys,
     /// Hashes of the rows that an upsert has locked for its UPDATE, which saves that UPDATE a request.
-    upserted_rows: BTreeMap<TableId, HashSet<u128>>,
+    upserted_rows: BTreeMap<TableId, KeyHashSet>,
     /// Whether the statement has locked the rows of its next change, which saves that change a request.
     pub has_locked_rows: bool,
     /// Whether only the checked rows and the commit follow this check.

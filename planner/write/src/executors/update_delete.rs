@@ -8,7 +8,6 @@ mod pushed;
 mod locking_read;
 mod single_rows;
 
-use std::collections::HashSet;
 use std::ops::Range;
 use std::sync::Arc;
 
@@ -82,8 +81,8 @@ pub(crate) struct TargetRowQuery {
     pub table: Arc<Table>,
     rows: RowStream,
     plan: SearchPlan,
-    /// Numbers or hashes of the rows so far; `None` if the query cannot repeat a row.
-    pub seen: Option<HashSet<u128>>,
+    /// Hashes of the rows so far, or of their numbers; `None` if the query cannot repeat a row.
+    pub seen: Option<KeyHashSet>,
     is_numbered: bool,
     /// Rows that earlier steps of the statement have replaced.
     pub replaced: Option<ReplacedFilter>,
@@ -377,7 +376,7 @@ impl WriteExecutor<'_> {
             table: Arc::clone(&change.table),
             rows,
             plan: search_plan,
-            seen: if change.is_joined { Some(HashSet::new()) } else { None },
+            seen: if change.is_joined { Some(KeyHashSet::default()) } else { None },
             is_numbered: change.needs_numbers(),
             replaced: self
                 .host
@@ -479,14 +478,21 @@ impl TargetRowQuery {
         let Some(seen) = &mut self.seen else { return Ok(batch) };
         let identities = if self.is_numbered {
             let numbers = cast(batch.column(self.table.schema.columns.len()), &DataType::Int64)?;
-            numbers.as_primitive::<Int64Type>().values().iter().map(|number| *number as u128).collect()
+            numbers.as_primitive::<Int64Type>().values().iter().map(|number| hash_number(*number)).collect()
         } else {
             hashes_of_rows(&self.table, &batch)?
         };
+        seen.reserve(batch.num_rows());
         let is_first: Vec<bool> = identities.into_iter().map(|identity| seen.insert(identity)).collect();
         self.has_repeated |= is_first.contains(&false);
         Ok(filter_record_batch(&batch, &BooleanArray::from(is_first))?)
     }
+}
+
+/// Spreads the number of a row over 64 bits. Both steps can be undone, so no two numbers get the same hash.
+fn hash_number(number: i64) -> u128 {
+    let product = number.cast_unsigned().wrapping_mul(0x9e37_79b9_7f4a_7c15);
+    u128::from(product ^ (product >> 32))
 }
 
 /// All batches must have this schema.

@@ -6,7 +6,7 @@ use std::sync::Arc;
 use arrow::array::{ArrayRef, BooleanArray, FixedSizeBinaryArray, Int64Array, RecordBatch};
 use arrow::buffer::BooleanBuffer;
 use arrow::compute::{cast, filter_record_batch};
-use arrow::datatypes::DataType;
+use arrow::datatypes::{DataType, SchemaRef};
 use meridian_proto::schema::{Column, TableSchema};
 use meridian_proto::uuidv7::Uuid;
 use meridian_proto::{ClusterId, Rejection, TimeUs};
@@ -37,6 +37,8 @@ pub(in crate::shard) struct ScannedChunk<D: Disk> {
     pub cluster: ClusterId,
     pub view: ReaderView,
     pub schema: Arc<TableSchema>,
+    /// The same schema for Arrow.
+    pub arrow: SchemaRef,
     /// Columns to read, in the order in which they are returned.
     pub columns: Vec<Column>,
     positions: Vec<usize>,
@@ -60,6 +62,7 @@ impl<D: Disk> ScannedChunk<D> {
         let view = ReaderView::of(scan);
         let state = chunk.state.borrow();
         let schema = Arc::clone(&state.schema);
+        let arrow = Arc::clone(&state.arrow);
         let column = |position: &usize| schema.columns.get(*position).cloned();
         let columns = scan.columns.iter().map(column).collect::<Option<Vec<_>>>();
         let columns = columns.ok_or_else(|| Rejection::Protocol("a scan of a column that is not there".to_owned()))?;
@@ -77,6 +80,7 @@ impl<D: Disk> ScannedChunk<D> {
             cluster: inner.options.cluster,
             view,
             schema,
+            arrow,
             columns,
             positions: scan.columns.clone(),
             bounds: scan.bounds.clone(),

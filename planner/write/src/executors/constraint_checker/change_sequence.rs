@@ -53,7 +53,7 @@ impl ConstraintChecker {
     ) -> Result<(), SqlError> {
         if inserted.num_rows() > 0
             && let Some(tracker) = self.compile_keys(&sequence.table)?
-            && tracker.hashes(deleted)? != tracker.hashes(inserted)?
+            && !tracker.keeps_keys(deleted, inserted)?
         {
             self.lock_change(&sequence.table, deleted, inserted, snapshot).await?;
             match self.check_keys_of_change(&tracker, &sequence.table, deleted, inserted).await {

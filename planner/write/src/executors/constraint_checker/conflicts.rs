@@ -400,6 +400,7 @@ impl<'a> MatchCollector<'a> {
         let stored =
             if self.probe.is_narrow() { key.hashes_of_values(candidates.columns())? } else { key.hashes(candidates)? };
         let wanted = self.wanted.get_or_insert_with(|| hashes.iter().flatten().copied().collect());
+        self.by_hash.reserve(stored.len().min(wanted.len()));
         let mut is_match = |hash: u128| wanted.remove(&hash) && self.by_hash.insert(hash, self.by_hash.len()).is_none();
         let kept: Vec<bool> = stored.into_iter().map(|hash| hash.is_some_and(&mut is_match)).collect();
         if needs_rows {

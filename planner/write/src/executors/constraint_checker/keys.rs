@@ -1,6 +1,5 @@
 //! Unique keys: new rows must differ from one another and from existing rows.
 
-use std::collections::{BTreeMap, HashSet};
 use std::sync::Arc;
 
 use arrow::array::{BooleanArray, RecordBatch, UInt32Array};
@@ -57,6 +56,14 @@ struct Verdict {
     /// For each key, the values of the rows that are inserted.
     taken: Vec<KeyHashSet>,
     error: Option<SqlError>,
+}
+
+impl Verdict {
+    /// Whether two offered rows have met the same holder of a key.
+    fn repeats_holder(&self, holders: &[StoredMatches]) -> bool {
+        let mut is_met: Vec<Vec<bool>> = holders.iter().map(|holders| vec![false; holders.rows.num_rows()]).collect();
+        self.held.iter().any(|(key, holder)| std::mem::replace(&mut is_met[*key][*holder], true))
+    }
 }
 
 impl KeyTracker {
@@ -174,6 +181,7 @@ impl KeyTracker {
     fn remember(&mut self, table: &Table, rows: &RecordBatch, format: &FormatSettings) -> Result<(), SqlError> {
         for (key, seen) in self.keys.iter().zip(&mut self.seen) {
             let hashes = key.hashes(rows)?;
+            seen.reserve(hashes.len());
             if let Some(row) = hashes.into_iter().position(|hash| hash.is_some_and(|hash| !seen.insert(hash))) {
                 return Err(key.describe_violation(table, rows, row, format));
             }
@@ -184,6 +192,28 @@ impl KeyTracker {
     /// The hashes of rows, for each key.
     pub(super) fn hashes(&self, rows: &RecordBatch) -> Result<Vec<RowKeys>, SqlError> {
         self.keys.iter().map(|key| key.hashes(rows)).collect()
+    }
+
+    /// Whether each new row has the keys of the old row at its position.
+    pub(super) fn keeps_keys(&self, old: &RecordBatch, new: &RecordBatch) -> Result<bool, SqlError> {
+        Ok(self.keeps_key_columns(old, new) || self.hashes(old)? == self.hashes(new)?)
+    }
+
+    /// Whether the bytes of the columns alone show that. Comparing them is much faster than hashing them.
+    fn keeps_key_columns(&self, old: &RecordBatch, new: &RecordBatch) -> bool {
+        let is_kept = |position: &usize| old.column(*position) == new.column(*position);
+        old.num_rows() == new.num_rows()
+            && self.keys.iter().all(|key| key.is_plain && key.positions.iter().all(is_kept))
+    }
+
+    fn has_distinct_keys(&self, rows: &RecordBatch) -> Result<bool, SqlError> {
+        for key in &self.keys {
+            let mut seen = KeyHashSet::with_capacity_and_hasher(rows.num_rows(), PrehashedState::default());
+            if !key.hashes(rows)?.into_iter().flatten().all(|hash| seen.insert(hash)) {
+                return Ok(false);
+            }
+        }
+        Ok(true)
     }
 }
 
@@ -344,8 +374,7 @@ impl ConstraintChecker {
             Box::pin(self.reclaim_from_calls(table, lent, applied.as_ref().ok().map(|(_, deleted, _)| deleted)))
                 .await?;
             let (chosen, deleted, changed) = applied?;
-            let repeats = verdict.held.iter().collect::<HashSet<_>>().len() < verdict.held.len();
-            if rows.num_rows() > 1 && (repeats || tracker.hashes(&deleted)? != tracker.hashes(&changed)?) {
+            if rows.num_rows() > 1 && (verdict.repeats_holder(&holders) || !tracker.keeps_keys(&deleted, &changed)?) {
                 return Ok(None);
             }
             updated = Some((chosen, deleted, changed, snapshot));
@@ -378,11 +407,19 @@ impl ConstraintChecker {
         }
         Box::pin(self.apply(table, deleted, changed.clone(), snapshot)).await?;
 
-        let mut order: BTreeMap<usize, _> = is_new.values().set_indices().map(|row| (row, (0, row))).collect();
-        order.extend(chosen.into_iter().enumerate().map(|(at, row)| (verdict.offered[row] as usize, (1, at))));
-        let is_written = (0..rows.num_rows()).map(|row| order.contains_key(&row)).collect();
-        let updated = order.values().enumerate().filter_map(|(at, (source, _))| (*source == 1).then_some(at)).collect();
-        let written = interleave_record_batch(&[rows, &changed], &order.into_values().collect::<Vec<_>>())?;
+        // For each offered row, its place in `rows` (0) or in `changed` (1), unless it is skipped.
+        let mut sources = vec![None; rows.num_rows()];
+        for row in is_new.values().set_indices() {
+            sources[row] = Some((0, row));
+        }
+        for (at, row) in chosen.into_iter().enumerate() {
+            sources[verdict.offered[row] as usize] = Some((1, at));
+        }
+
+        let is_written = sources.iter().map(Option::is_some).collect();
+        let order: Vec<(usize, usize)> = sources.into_iter().flatten().collect();
+        let updated = (0..order.len()).filter(|at| order[*at].0 == 1).collect();
+        let written = interleave_record_batch(&[rows, &changed], &order)?;
         Ok(Some(AdmittedRows { new, written, is_written, updated }))
     }
 
@@ -463,6 +500,11 @@ impl ConstraintChecker {
         deleted: &RecordBatch,
         inserted: &RecordBatch,
     ) -> Result<(), SqlError> {
+        // No key then comes or goes, so none needs a lock or a search.
+        if tracker.keeps_key_columns(deleted, inserted) && tracker.has_distinct_keys(inserted)? {
+            return Ok(());
+        }
+
         let format = &Arc::clone(&self.environment.format);
         self.lock_moving_keys(tracker, table, deleted, inserted).await?;
         let mut now = None;

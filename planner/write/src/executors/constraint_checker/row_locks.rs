@@ -18,6 +18,7 @@ use meridian_proto::{ChunkId, wire};
 
 use super::ConstraintChecker;
 use crate::parts::row_identity::hashes_of_rows;
+use crate::parts::table_keys::keys_of;
 use crate::statement_snapshot::StatementSnapshot;
 
 pub(crate) fn lock_mode(strength: LockStrength) -> RowLockMode {
@@ -153,6 +154,12 @@ fn find_kept_keys(table: &Table, deleted: &RecordBatch, inserted: &RecordBatch) 
 
     if !has_plain_key(table) {
         return Ok(vec![names_successors(table, deleted, inserted); deleted.num_rows()].into());
+    }
+
+    let plain = keys_of(table).filter(|(_, key)| key.is_plain()).flat_map(|(constraint, _)| &constraint.columns);
+    let mut positions = plain.filter_map(|column| table.schema.position_of(*column));
+    if positions.all(|position| deleted.column(position) == inserted.column(position)) {
+        return Ok(vec![true; deleted.num_rows()].into());
     }
 
     let old = hash_plain_keys(table, deleted)?;

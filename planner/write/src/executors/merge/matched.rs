@@ -16,6 +16,7 @@ use crate::executors::recheck::{check_repeatable, is_among, with_rows};
 use crate::executors::update_delete::{RowChanges, TargetRowQuery};
 use crate::executors::write_context::WriteContext;
 use crate::parts::row_identity::{hashes_of_columns, identities_of_rows};
+use crate::parts::unique::KeyHashSet;
 use crate::statement_snapshot::StatementSnapshot;
 
 /// The finished query of one action, and its rows.
@@ -68,7 +69,7 @@ impl WriteExecutor<'_> {
         context: &WriteContext<'_>,
     ) -> Result<Vec<ActionRows>, SqlError> {
         let mut actions = Vec::with_capacity(merge.matched.len());
-        let mut seen = Some(HashSet::new());
+        let mut seen = Some(KeyHashSet::default());
         for change in &merge.matched {
             let mut search = self.search(change, context).await?;
             search.seen = seen;

@@ -1,8 +1,6 @@
 //! A MERGE whose volatile functions or BEFORE triggers read its own table. Each row of the join gets its action after
 //! the earlier ones are stored.
 
-use std::collections::HashSet;
-
 use arrow::array::{AsArray, RecordBatch};
 use arrow::compute::{concat_batches, filter_record_batch, not};
 use arrow::datatypes::Int32Type;
@@ -14,6 +12,7 @@ use super::matched_twice;
 use crate::executors::constraint_checker::ChangeSequence;
 use crate::executors::executor::WriteExecutor;
 use crate::executors::write_context::WriteContext;
+use crate::parts::unique::KeyHashSet;
 use crate::plan::RowByRow;
 use crate::statement_snapshot::StatementSnapshot;
 
@@ -36,7 +35,7 @@ impl WriteExecutor<'_> {
             feed.rows = true_rows_first(&feed.rows, width)?;
         }
 
-        let mut seen = Some(HashSet::new());
+        let mut seen = Some(KeyHashSet::default());
         let mut replaced = None;
         let mut count = 0;
         while !feed.is_done() {
