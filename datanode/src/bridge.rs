@@ -27,7 +27,8 @@ use nix::sched::{CpuSet, sched_getaffinity, sched_setaffinity};
 use nix::time::ClockId;
 use nix::unistd::Pid;
 use parking_lot::Mutex;
-use tokio::sync::{OwnedSemaphorePermit, Semaphore, oneshot};
+use tokio::sync::mpsc::error::TrySendError;
+use tokio::sync::{OwnedSemaphorePermit, Semaphore, mpsc, oneshot};
 use tracing::{error, info};
 
 /// Stack of a shard's thread. Conditions are evaluated recursively, and some have a thousand parts. Unused stack takes
@@ -106,7 +107,9 @@ pub struct ShardHandle<S>(Arc<Mailbox<S>>);
 
 struct Mailbox<S> {
     shard: ShardId,
-    inbox: flume::Sender<Message<S>>,
+    /// This channel wakes the shard without holding a lock. The shard often takes its sender's core at once, and would
+    /// go back to sleep on that lock.
+    inbox: mpsc::Sender<Message<S>>,
     writes: Arc<Semaphore>,
     replication: Arc<Semaphore>,
     scans: Arc<Semaphore>,
@@ -184,7 +187,7 @@ where
     Fut: Future<Output = Result<(S, R), String>> + 'static,
 {
     let (inbox, messages) =
-        flume::bounded(MAILBOX_MESSAGES_MAX + SCANS_MAX + REPLICATION_MESSAGES_MAX + CONTROL_MESSAGES_MAX);
+        mpsc::channel(MAILBOX_MESSAGES_MAX + SCANS_MAX + REPLICATION_MESSAGES_MAX + CONTROL_MESSAGES_MAX);
     let (opened, opening) = oneshot::channel();
     let shard = options.shard;
     let thread = std::thread::Builder::new()
@@ -351,12 +354,8 @@ impl<S: Clone + 'static> ShardHandle<S> {
 
     fn send(&self, message: Message<S>) -> Result<(), Rejection> {
         self.0.inbox.try_send(message).map_err(|error| match error {
-            flume::TrySendError::Full(_) => {
-                Rejection::Overloaded(format!("the inbox of shard {} is full", self.0.shard))
-            }
-            flume::TrySendError::Disconnected(_) => {
-                Rejection::Unavailable(format!("shard {} has stopped", self.0.shard))
-            }
+            TrySendError::Full(_) => Rejection::Overloaded(format!("the inbox of shard {} is full", self.0.shard)),
+            TrySendError::Closed(_) => Rejection::Unavailable(format!("shard {} has stopped", self.0.shard)),
         })
     }
 
@@ -405,7 +404,7 @@ impl<S: Clone + 'static> ShardHandle<S> {
 fn run_event_loop<S, R, O, Fut>(
     options: &ShardThread,
     open: O,
-    messages: flume::Receiver<Message<S>>,
+    messages: mpsc::Receiver<Message<S>>,
     opened: oneshot::Sender<Result<(R, Option<String>), String>>,
 ) where
     S: Clone + 'static,
@@ -441,7 +440,7 @@ struct Queues {
 
 async fn live<S, R, O, Fut>(
     open: O,
-    messages: flume::Receiver<Message<S>>,
+    mut messages: mpsc::Receiver<Message<S>>,
     opened: oneshot::Sender<Result<R, String>>,
     queues: Queues,
 ) where
@@ -462,7 +461,7 @@ async fn live<S, R, O, Fut>(
             return;
         }
     };
-    while let Ok(Message::Run { lane, job }) = messages.recv_async().await {
+    while let Some(Message::Run { lane, job }) = messages.recv().await {
         // A look-up or key search would otherwise pause for the slice of whoever worked before the shard was idle.
         pace::begin();
         let queue = match lane {

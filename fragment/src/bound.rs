@@ -296,7 +296,7 @@ fn values_of(expr: &InListExpr) -> Option<(usize, Vec<ScalarValue>)> {
 }
 
 /// The column whose [`numeric_key`] an expression is.
-fn numeric_column_of(expr: &Arc<dyn PhysicalExpr>) -> Option<usize> {
+pub(crate) fn numeric_column_of(expr: &Arc<dyn PhysicalExpr>) -> Option<usize> {
     let call = expr.downcast_ref::<ScalarFunctionExpr>().filter(|call| call.fun() == NUMERIC_KEY.as_ref())?;
     column_of(call.args().first()?)
 }

@@ -68,6 +68,12 @@ pub fn is_known_aggregate(function: &AggregateUDF) -> bool {
     known.as_ref() == function || in_order(known).is_some_and(|variant| variant == *function)
 }
 
+/// The aggregate that shards know by this name.
+#[must_use]
+pub fn find_aggregate(name: &str) -> Option<Arc<AggregateUDF>> {
+    FUNCTIONS.aggregate.get(name).cloned()
+}
+
 /// The form for moving frames of the aggregate with this name.
 pub(crate) fn moving_aggregate(name: &str) -> Option<Arc<AggregateUDF>> {
     FUNCTIONS.aggregate.get(name).map(meridian_hyperfunctions::over_moving_frame)

@@ -25,7 +25,8 @@ use parking_lot::{Mutex, MutexGuard};
 /// Part of the name that identifies a consumer as a hash aggregate.
 pub(crate) const HASH_AGGREGATE: &str = "HashAggregateStream";
 /// Starts of the names of the consumers that merge sorted rows.
-const MERGES: [&str; 2] = ["ExternalSorterMerge", SERIES_JOIN];
+const MERGES: [&str; 2] = [SORT_MERGE, SERIES_JOIN];
+pub const SORT_MERGE: &str = "ExternalSorterMerge";
 pub(crate) const SERIES_JOIN: &str = "join of series";
 /// Operators that cannot spill are guaranteed 1 / this part of the pool.
 const OTHERS_PART: usize = 4;

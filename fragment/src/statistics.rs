@@ -108,7 +108,9 @@ impl ColumnSketches {
         let registers = &mut self.registers[(column * 2 + half) * REGISTERS..][..REGISTERS];
         let mut hashes = vec![0; values.len()];
         create_hashes([values], &RandomState::with_seed(0), &mut hashes)?;
-        for (_, hash) in hashes.into_iter().map(mixed).enumerate().filter(|(row, _)| values.is_valid(*row)) {
+        let nulls = values.nulls();
+        let is_valid = |row: usize| nulls.is_none_or(|nulls| nulls.is_valid(row));
+        for (_, hash) in hashes.into_iter().map(mixed).enumerate().filter(|(row, _)| is_valid(*row)) {
             let register = &mut registers[hash as usize % REGISTERS];
             *register = (*register).max((hash | REGISTERS as u64).leading_zeros() as u8 + 1);
         }

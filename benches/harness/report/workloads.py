@@ -4,7 +4,7 @@ import statistics
 
 from .figures import OURS, OURS_ON_THREE, POSTGRES, Figures, Result, Results, number, ratio_cell, ratios, table, times
 
-SHAPES = ["market", "analysis", "aggregates", "documents", "wide", "bulk", "trucks", "narrow", "churn"]
+SHAPES = ["market", "analysis", "aggregates", "documents", "wide", "bulk", "trucks", "narrow", "churn", "events"]
 BESIDE_POSTGRES = ["routines", "statements"]
 SUMMARY_HEADS = ["steps", "median", "range", "geometric mean", "worst step"]
 

@@ -22,6 +22,7 @@ mod sasl;
 mod throttle;
 mod admission;
 mod cancel;
+mod wake_relay;
 mod rows;
 mod portal;
 mod idle;
@@ -65,6 +66,7 @@ pub(super) use self::failure::{ConnectionEnd, RequestFailure};
 pub(super) use self::peer::{CallLogin, ClientPeer, RequestedDatabase};
 pub(super) use self::tls::HANDSHAKE;
 pub use self::waiting_room::WaitingRoom;
+use self::wake_relay::WakeRelay;
 use self::wire::ClientSocket;
 use super::counters::GatewayCounters;
 
@@ -86,9 +88,11 @@ pub struct FrontEndState {
     pub(super) closing: CancellationToken,
     /// Canceled when the drain time is over. Until then open transactions go on.
     overdue: CancellationToken,
+    relay: WakeRelay,
 }
 
 impl FrontEndState {
+    /// Must be called within a tokio runtime.
     pub fn new(
         context: Arc<GatewayContext>,
         counters: Arc<GatewayCounters>,
@@ -108,6 +112,7 @@ impl FrontEndState {
             budget,
             closing,
             overdue: CancellationToken::new(),
+            relay: WakeRelay::start(),
         }
     }
 }

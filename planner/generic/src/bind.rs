@@ -44,11 +44,18 @@ use meridian_planner_physical::rules::series_joins::place_as_of_joins;
 use crate::bound_expressions::{StatementValues, is_stand_in, needs_binding};
 use crate::generic_rows::GenericRowsExec;
 use crate::generic_scan::{GenericScanExec, PlanBindings};
+use crate::point_join::PointJoin;
 use crate::point_plan::PointPlan;
 
 /// The plan for one statement. `None` if its scans have other numbers of partitions than `plan` was made for.
 /// Operators of a plan with joins stay at the gateway, until its stages have run.
 pub(crate) fn bind(plan: &Arc<dyn ExecutionPlan>, bindings: &PlanBindings) -> Result<Option<Arc<dyn ExecutionPlan>>> {
+    if let Some(point) = plan.downcast_ref::<PointJoin>() {
+        return match point.bind(bindings, &|part| bound_plan(part, bindings, true))? {
+            Some(keyed) => Ok(Some(Arc::new(keyed))),
+            None => bind(point.general(), bindings),
+        };
+    }
     if has_joins(plan) {
         return bound_plan(plan, bindings, false);
     }

@@ -12,6 +12,7 @@ use datafusion::physical_expr::expressions::{BinaryExpr, Column, InListExpr, Lit
 use datafusion::physical_expr::simplifier::PhysicalExprSimplifier;
 use datafusion::physical_expr::{PhysicalExpr, ScalarFunctionExpr};
 use meridian_fragment::TreeWalk;
+use meridian_planner_catalog::routines::function::UserFunction;
 use meridian_planner_logical::functions::late_call::late_call_number;
 use meridian_planner_logical::functions::plan_parameter::number_of;
 use parking_lot::Mutex;
@@ -132,22 +133,54 @@ impl StatementValues {
         }
     }
 
+    /// Makes a late call without columns before its expression is bound, if its kernel is a user's routine.
+    pub(crate) async fn call_ahead(&self, call: &ScalarFunctionExpr) -> Result<()> {
+        let Some(number) = late_call_number(call.fun()) else { return Ok(()) };
+        let Some(kernel) = self.kernels.get(number) else { return internal_err!("{} has no kernel", call.name()) };
+        let Some(function) = UserFunction::of(kernel) else { return Ok(()) };
+
+        let schema = ONE_ROW.schema_ref();
+        let mut arguments = Vec::with_capacity(call.args().len());
+        let mut fields = Vec::with_capacity(call.args().len());
+        for argument in call.args() {
+            let bound = self.bind_leniently(argument, schema)?;
+            let Some(constant) = bound.downcast_ref::<Literal>() else { return Ok(()) };
+            arguments.push(constant.value().clone());
+            fields.push(bound.return_field(schema)?);
+        }
+
+        if self.find_result(number, &arguments).is_some() {
+            return Ok(());
+        }
+        // The kernel keeps its error, and binding decides whether the statement needs the value.
+        if let Ok(values) = function.call_once(&arguments, &fields, call.return_type()).await {
+            let value = ScalarValue::try_from_array(&values, 0)?;
+            self.results.lock().push(CallResult { number, arguments, value });
+        }
+        Ok(())
+    }
+
+    fn find_result(&self, number: usize, arguments: &[ScalarValue]) -> Option<ScalarValue> {
+        let results = self.results.lock();
+        let known = results.iter().find(|known| known.number == number && known.arguments == arguments)?;
+        Some(known.value.clone())
+    }
+
     fn evaluate_once(
         &self,
         number: usize,
         call: &ScalarFunctionExpr,
         arguments: Vec<ScalarValue>,
     ) -> Result<ScalarValue> {
-        let results = || self.results.lock();
-        if let Some(known) = results().iter().find(|known| known.number == number && known.arguments == arguments) {
-            return Ok(known.value.clone());
+        if let Some(known) = self.find_result(number, &arguments) {
+            return Ok(known);
         }
 
         let value = match call.evaluate(&ONE_ROW)? {
             ColumnarValue::Scalar(value) => value,
             ColumnarValue::Array(values) => ScalarValue::try_from_array(&values, 0)?,
         };
-        results().push(CallResult { number, arguments, value: value.clone() });
+        self.results.lock().push(CallResult { number, arguments, value: value.clone() });
         Ok(value)
     }
 

@@ -142,7 +142,7 @@ impl GenericScanExec {
         self.properties.output_partitioning().partition_count()
     }
 
-    fn bound_predicates(&self, bindings: &PlanBindings) -> Result<Vec<Arc<dyn PhysicalExpr>>> {
+    pub(crate) fn bound_predicates(&self, bindings: &PlanBindings) -> Result<Vec<Arc<dyn PhysicalExpr>>> {
         let schema = self.strategy.table_schema();
         self.predicates.iter().map(|predicate| bindings.values.bind(predicate, schema)).collect()
     }
@@ -169,12 +169,17 @@ impl GenericScanExec {
         Ok(targets.targets.len().max(1))
     }
 
-    pub(crate) fn table(&self) -> &Table {
+    pub(crate) fn table(&self) -> &Arc<Table> {
         &self.table
     }
 
+    /// Filters over all columns of the table.
+    pub(crate) fn predicates(&self) -> &[Arc<dyn PhysicalExpr>] {
+        &self.predicates
+    }
+
     /// The leaf without bounds.
-    pub(crate) fn leaf(&self) -> &ChunkScanExec {
+    pub(crate) fn leaf(&self) -> &Arc<ChunkScanExec> {
         &self.strategy
     }
 

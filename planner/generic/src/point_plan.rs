@@ -18,9 +18,9 @@ use datafusion::physical_plan::projection::ProjectionExec;
 use datafusion::physical_plan::sorts::sort::SortExec;
 use datafusion::physical_plan::{DisplayAs, DisplayFormatType, ExecutionPlan, ExecutionPlanProperties, PlanProperties};
 use meridian_fragment::{ChunkScanExec, ScanStrategy, TreeWalk, leaf_of, operator_methods};
-use meridian_planner_physical::joins::has_joins;
 use meridian_planner_physical::keyed::{KeyedExec, KeyedProjection, KeyedSteps};
 use meridian_planner_physical::remote_scan::RemoteScanExec;
+use meridian_proto::catalog::Table;
 use meridian_proto::constraint::Constraint;
 
 use crate::bound_expressions::needs_binding;
@@ -60,12 +60,9 @@ struct UpperOperators {
     sort: Option<Plan>,
 }
 
-/// Compiles the reads by key in a plan. A series is read this way only by a whole query: other operators above its
-/// order could move to the shard, and a write takes a [`KeyedExec`] for one row.
+/// Compiles the reads by key in a plan without joins. A series is read this way only by a whole query: other operators
+/// above its order could move to the shard, and a write takes a [`KeyedExec`] for one row.
 pub(crate) fn with_point_plans(plan: Plan, is_query: bool) -> Result<Plan> {
-    if has_joins(&plan) {
-        return Ok(plan);
-    }
     let root = Arc::clone(&plan);
     let compiled = plan.transform_down(|node| {
         Ok(match PointPlan::compile(&node, is_query && Arc::ptr_eq(&node, &root))? {
@@ -110,6 +107,12 @@ impl PointPlan {
             projections: projections.into(),
             binds_projections,
         }))
+    }
+
+    /// `None` unless the plan reads one row from an end of a series.
+    pub(crate) fn compile_first_of_series(plan: &Plan) -> Option<Self> {
+        let point = Self::compile(plan, true).ok()??;
+        if matches!(point.key, PointKey::Series { .. }) && point.rows_max == 1 { Some(point) } else { None }
     }
 
     pub(crate) fn general(&self) -> &Plan {
@@ -213,18 +216,21 @@ fn split_at_filter(plan: &Plan) -> Option<(UpperOperators, &FilterExec)> {
 
 /// `None` unless the predicate has an equality for each column of a unique key.
 fn row_key(scan: &GenericScanExec, predicate: &Expression) -> Option<PointKey> {
-    let table = scan.table();
     let equalities = split_conjunction(predicate).into_iter().filter(|part| operator_of(part) == Some(Operator::Eq));
     let equated: Vec<_> =
         equalities.flat_map(collect_columns).map(|column| scan.leaf().projection()[column.index()]).collect();
+    let keys = keys_among(scan.table(), &equated);
+    if keys.is_empty() { None } else { Some(PointKey::Row(keys)) }
+}
 
+/// The positions of the columns of each unique key that has no column beside the `equated` ones.
+pub(crate) fn keys_among(table: &Table, equated: &[usize]) -> Vec<Vec<usize>> {
     let positions_of = |constraint: &Constraint| {
         constraint.key().filter(|key| key.is_plain())?;
         let position_of = |id: &_| table.schema.position_of(*id).filter(|position| equated.contains(position));
         constraint.columns.iter().map(position_of).collect::<Option<Vec<_>>>()
     };
-    let keys: Vec<_> = table.constraints.iter().filter_map(positions_of).collect();
-    if keys.is_empty() { None } else { Some(PointKey::Row(keys)) }
+    table.constraints.iter().filter_map(positions_of).collect()
 }
 
 /// `None` unless the predicate has only comparisons, and an equality among them.

@@ -3,7 +3,7 @@
 
 use std::borrow::Cow;
 use std::collections::BTreeSet;
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 
 use datafusion::common::tree_node::{Transformed, TransformedResult, TreeNodeRecursion};
 use datafusion::common::{Result, ScalarValue};
@@ -26,6 +26,7 @@ use meridian_planner_logical::generic_plan::{
 };
 use meridian_planner_logical::plan::{StatementPlanner, UnoptimizedPlan, variables_of};
 use meridian_planner_logical::variants::make_variant;
+use meridian_planner_physical::joins::has_joins;
 use meridian_planner_physical::rules::first_rows::first_rows;
 use meridian_planner_physical::rules::push_down::for_shards;
 use meridian_planner_physical::statistics::StatisticsCache;
@@ -38,10 +39,12 @@ use sqlparser::ast;
 
 use crate::bind::{bind, check_cacheable};
 use crate::bound_expressions::StatementValues;
+use crate::constant_calls::ConstantCalls;
 use crate::generic_catalog::{CatalogFindings, GenericCatalog, LateKernel};
 use crate::generic_rows::GivenRows;
 use crate::generic_scan::{GenericScanExec, PlanBindings, table_of_scan};
 use crate::lookups::CatalogLookups;
+use crate::point_join::PointJoin;
 use crate::point_plan::with_point_plans;
 
 /// Maximum number of physical plans of one template. They differ by the numbers of partitions of their scans.
@@ -137,6 +140,8 @@ pub struct PlanTemplate {
     /// Whether a plan parameter stands elsewhere than as an operand of a column.
     has_other_places: bool,
     kernels: Vec<LateKernel>,
+    /// Known once there is a physical plan.
+    constant_calls: OnceLock<ConstantCalls>,
     /// Optimized logical plan.
     logical: LogicalPlan,
     /// Physical plans, the most recently used one first.
@@ -252,6 +257,9 @@ impl PlanTemplate {
         }
 
         let bindings = self.make_bindings(request)?;
+        if let Some(calls) = self.constant_calls.get() {
+            calls.run(&bindings.values).await?;
+        }
         if !self.joined.is_empty() {
             request.catalog.statistics_collector.refresh(&self.joined).await;
             self.drop_outdated(&bindings.reader.statistics_collector.statistics);
@@ -270,7 +278,10 @@ impl PlanTemplate {
         if let Err(refusal) = check_cacheable(&variant) {
             return Ok(BindingOutcome::Refused(refusal));
         }
-        let variant = with_point_plans(variant, request.query.is_none())?;
+        let calls = ConstantCalls::find(&variant)?;
+        self.constant_calls.get_or_init(|| calls);
+
+        let variant = compile_reads_by_key(variant, request.query.is_none())?;
         let plan = bind(&variant, &bindings)?.ok_or_else(|| SqlError::unsupported("the plan's chunks have changed"))?;
         self.put_first(variant);
         Ok(BindingOutcome::Bound(plan))
@@ -350,6 +361,17 @@ impl PlanTemplate {
     }
 }
 
+/// A write needs the general plan of its joins, whose scans it changes and locks.
+fn compile_reads_by_key(plan: Arc<dyn ExecutionPlan>, is_query: bool) -> Result<Arc<dyn ExecutionPlan>> {
+    if !has_joins(&plan) {
+        return with_point_plans(plan, is_query);
+    }
+    if is_query && let Some(point) = PointJoin::compile(&plan) {
+        return Ok(Arc::new(point));
+    }
+    Ok(plan)
+}
+
 /// Prepares filters directly above scans for shards, since they will move into fragments unchanged.
 fn with_filters_for_shards(plan: Arc<dyn ExecutionPlan>) -> Result<Arc<dyn ExecutionPlan>> {
     let changed = plan.transform_up(|plan| {
@@ -412,6 +434,7 @@ fn attempt(
         plan_parameters: generic_plan.plan_parameters,
         has_other_places: generic.has_other_places(),
         kernels,
+        constant_calls: OnceLock::new(),
         joined: if has_join(&logical)? { scanned_tables(&logical, &lookups)? } else { Vec::new() },
         size_bytes: size_of_plan(request, &logical)?,
         logical,

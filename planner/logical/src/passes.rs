@@ -52,7 +52,7 @@ pub(crate) fn join_subqueries(
 
 pub(crate) fn optimize(plan: LogicalPlan, base: &SessionState, calls: SpecialCalls) -> Result<LogicalPlan, SqlError> {
     let optimize = |plan| without_wide_outputs(plan, |plan| base.optimizer().optimize(plan, base, |_, _| {}));
-    let plan = interruptible(|| Ok(without_long_lists(plan, optimize)?))?;
+    let plan = interruptible(|| Ok(without_long_lists(plan, base, optimize)?))?;
     check_casts(&plan)?;
     let plan = if calls.have_policies { without_idle_barriers(plan, false)?.data } else { plan };
     let plan = order_unions(project_awaited_keys(with_null_keys(plan, base)?)?)?;

@@ -1,6 +1,7 @@
 //! Rules that change the shape of a logical plan: decorrelation, and our additions to DataFusion's optimizer.
 
 pub(crate) mod long_chains;
+mod range_lists;
 pub(crate) mod long_lists;
 pub(crate) mod awaited_sorts;
 pub(crate) mod effects;

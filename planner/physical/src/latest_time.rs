@@ -1,19 +1,24 @@
-//! The latest time in a hypertable that no statement can name yet, such as one that is being restored.
+//! The latest time in a hypertable, without the cost of planning a query. It serves also a table that no statement can
+//! name yet, such as one that is being restored.
 
 use std::cmp::Reverse;
 use std::sync::Arc;
 
 use datafusion::common::Result;
-use datafusion::physical_plan::execute_stream;
+use datafusion::physical_expr::aggregate::AggregateExprBuilder;
+use datafusion::physical_plan::aggregates::{AggregateExec, AggregateMode, PhysicalGroupBy};
+use datafusion::physical_plan::{ChildrenPropertiesMode, ExecutionPlan, execute_stream};
 use futures::TryStreamExt;
 use meridian_cluster::CatalogView;
-use meridian_fragment::ChunkScanExec;
+use meridian_fragment::join::{ExecPlanRef, column};
+use meridian_fragment::{ChunkScanExec, find_aggregate};
 use meridian_planner_base::errors::external;
 use meridian_proto::catalog::{Chunk, Table};
 use meridian_proto::row_hash::numbers_of_times;
 
 use crate::prune::{ScanTarget, ScanTargets, route};
 use crate::remote_scan::RemoteScanExec;
+use crate::rules::push_down::absorbed;
 use crate::source::FragmentSource;
 
 /// The greatest stored value of the time column; `None` without rows. Only the last interval with rows is read.
@@ -28,7 +33,9 @@ pub async fn latest_time(
         let leaf = ChunkScanExec::try_new(table.id, table.schema.version, table.schema.arrow(), vec![column], vec![])?;
         let targets = Arc::new(ScanTargets { targets, ..ScanTargets::default() });
         let scan = RemoteScanExec::try_new(Arc::clone(table), targets, Arc::new(leaf), Arc::clone(&source))?;
-        let (mut batches, mut latest) = (execute_stream(Arc::new(scan), Arc::default())?, None);
+        let mut batches = execute_stream(with_maximum(scan.with_scan_strategies(true))?, Arc::default())?;
+
+        let mut latest = None;
         while let Some(batch) = batches.try_next().await? {
             latest = latest.max(arrow::compute::max(&numbers_of_times(batch.column(0))?));
         }
@@ -37,6 +44,20 @@ pub async fn latest_time(
         }
     }
     Ok(None)
+}
+
+/// A scan of one column whose shards return only their greatest value, which they mostly know from metadata.
+fn with_maximum(scan: RemoteScanExec) -> Result<ExecPlanRef> {
+    let schema = scan.schema();
+    let function = find_aggregate("max").expect("shards know `max`");
+    let maximum = AggregateExprBuilder::new(function, vec![column(&schema, 0)]).schema(Arc::clone(&schema));
+    let maximum = vec![Arc::new(maximum.alias("latest").build()?)];
+
+    let no_keys = PhysicalGroupBy::new_single(Vec::new());
+    let times = Arc::clone(scan.fragment());
+    let partial: ExecPlanRef =
+        Arc::new(AggregateExec::try_new(AggregateMode::Partial, no_keys, maximum, vec![None], times, schema)?);
+    Ok(absorbed(&partial, &scan, ChildrenPropertiesMode::Recompute)?.unwrap_or_else(|| Arc::new(scan)))
 }
 
 /// The targets of each chunk interval.

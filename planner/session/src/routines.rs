@@ -7,6 +7,7 @@ mod state;
 mod row_statements;
 mod executor;
 mod reach;
+mod lone_call;
 mod host;
 mod subplans;
 mod distributed;

@@ -56,6 +56,14 @@ pub trait FunctionHost: SubplanRunner {
         environment: &StatementEnvironment,
     ) -> Result<RoutineResults, SqlError>;
 
+    /// Like [`Self::call`], but leaves the thread to other tasks while it waits.
+    fn start_calls<'a>(
+        &'a self,
+        calls: RoutineCallBatch<'a>,
+        catalog: &'a StatementCatalog,
+        environment: &'a StatementEnvironment,
+    ) -> BoxFuture<'a, Result<RoutineResults, SqlError>>;
+
     /// Like [`Self::call`], in a session that only reads, and shares no cursors with the statement.
     fn call_apart(
         &self,
@@ -227,7 +235,8 @@ fn is_row(callee: &ResolvedRoutine) -> bool {
     matches!(callee.result, DeclarationType::Row(_))
 }
 
-struct UserFunction {
+/// The kernel of a user's function, for one statement.
+pub struct UserFunction {
     /// The name with its schema, so that no rule takes the function for a built-in one.
     name: String,
     candidate: RoutineCandidate,
@@ -239,26 +248,74 @@ struct UserFunction {
 }
 
 impl UserFunction {
+    /// `None` for any other kernel.
+    #[must_use]
+    pub fn of(kernel: &ScalarUDF) -> Option<&Self> {
+        kernel.inner().downcast_ref::<Self>()
+    }
+
+    /// Makes one call without blocking the thread. After a failure, the kernel raises that error for these arguments.
+    pub async fn call_once(
+        &self,
+        constants: &[ScalarValue],
+        fields: &[FieldRef],
+        result_type: &DataType,
+    ) -> Result<ArrayRef, SqlError> {
+        if let Some(error) = self.find_failure(constants) {
+            return Err(error);
+        }
+        let result = self.run_once(constants, fields, result_type).await;
+        result.inspect_err(|error| self.failures.lock().push((constants.to_vec(), error.clone())))
+    }
+
     fn run(&self, args: &ScalarFunctionArgs) -> Result<ArrayRef, SqlError> {
-        let (candidate, count) = (&self.candidate, args.number_rows);
+        self.check_may_run()?;
+        if args.number_rows == 0 {
+            return Ok(new_empty_array(args.return_type()));
+        }
+
+        let calls = self.make_calls(&args.args, &args.arg_fields, args.number_rows)?;
+        let results = self.catalog.host()?.call(calls, &self.catalog, &self.environment)?;
+        array_of(results, args.return_type(), &self.candidate.callee)
+    }
+
+    async fn run_once(
+        &self,
+        constants: &[ScalarValue],
+        fields: &[FieldRef],
+        result_type: &DataType,
+    ) -> Result<ArrayRef, SqlError> {
+        self.check_may_run()?;
+        let arguments: Vec<_> = constants.iter().cloned().map(ColumnarValue::Scalar).collect();
+        let calls = self.make_calls(&arguments, fields, 1)?;
+
+        let results = self.catalog.host()?.start_calls(calls, &self.catalog, &self.environment).await?;
+        array_of(results, result_type, &self.candidate.callee)
+    }
+
+    fn check_may_run(&self) -> Result<(), SqlError> {
         if self.catalog.overlay.runs_no_routines {
             // The simplifier keeps a call that fails.
             return Err(SqlError::new(INTERNAL_ERROR, "a routine was called while its expression was only checked"));
         }
-        self.catalog.check_call(&candidate.callee, &self.environment.user)?;
-        if count == 0 {
-            return Ok(new_empty_array(args.return_type()));
-        }
-        let mut arguments = Vec::with_capacity(args.args.len());
-        for ((values, field), wanted) in args.args.iter().zip(&args.arg_fields).zip(candidate.types()) {
+        self.catalog.check_call(&self.candidate.callee, &self.environment.user)
+    }
+
+    fn make_calls(
+        &self,
+        columns: &[ColumnarValue],
+        fields: &[FieldRef],
+        count: usize,
+    ) -> Result<RoutineCallBatch<'_>, SqlError> {
+        let mut arguments = Vec::with_capacity(columns.len());
+        for ((values, field), wanted) in columns.iter().zip(fields).zip(self.candidate.types()) {
             arguments.push(Datum::new(&values.to_array(count)?, argument_type(field, wanted)?)?);
         }
-        let results = self.catalog.host()?.call(
-            RoutineCallBatch { candidate, arguments, count },
-            &self.catalog,
-            &self.environment,
-        )?;
-        array_of(results, args.return_type(), &candidate.callee)
+        Ok(RoutineCallBatch { candidate: &self.candidate, arguments, count })
+    }
+
+    fn find_failure(&self, constants: &[ScalarValue]) -> Option<SqlError> {
+        self.failures.lock().iter().find(|(failed, _)| failed == constants).map(|(_, error)| error.clone())
     }
 }
 
@@ -334,17 +391,16 @@ impl ScalarUDFImpl for UserFunction {
     }
 
     fn invoke_with_args(&self, args: ScalarFunctionArgs) -> Result<ColumnarValue> {
-        let failures = || self.failures.lock();
         let constant = |value: &ColumnarValue| match value {
             ColumnarValue::Scalar(value) => Some(value.clone()),
             ColumnarValue::Array(_) => None,
         };
         let constants = args.args.iter().map(constant).collect::<Option<Vec<_>>>().filter(|_| args.number_rows > 0);
-        if let Some((_, error)) = failures().iter().find(|(failed, _)| Some(failed) == constants.as_ref()) {
-            return Err(external(error.clone()));
+        if let Some(error) = constants.as_deref().and_then(|constants| self.find_failure(constants)) {
+            return Err(external(error));
         }
         self.run(&args).map(ColumnarValue::Array).map_err(|error| {
-            failures().extend(constants.map(|constants| (constants, error.clone())));
+            self.failures.lock().extend(constants.map(|constants| (constants, error.clone())));
             external(error)
         })
     }

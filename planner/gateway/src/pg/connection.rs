@@ -2,6 +2,7 @@
 
 use std::collections::{HashMap, HashSet};
 use std::net::SocketAddr;
+use std::pin::pin;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -159,8 +160,9 @@ impl PgConnection<'_> {
                 () = closing.cancelled() => return ConnectionEnd::Fatal(shutting_down()),
                 error = idle::passed(idle) => return ConnectionEnd::Fatal(error),
             };
+            let front_end = self.front_end;
             let served = match frame {
-                Ok(frame) => self.serve_frame(frame).await,
+                Ok(frame) => front_end.relay.run(pin!(self.serve_frame(frame))).await,
                 Err(ended) => return ended,
             };
             match served {

@@ -5,6 +5,7 @@
 //! transaction. If a Sync follows directly, the statement is alone: it commits by itself, which needs fewer steps.
 
 use std::mem;
+use std::sync::Arc;
 
 use bytes::Bytes;
 use datafusion::common::ScalarValue;
@@ -122,7 +123,7 @@ impl PgConnection<'_> {
         }
         let portal = Portal {
             text: saved.text,
-            prepared: saved.prepared,
+            prepared: saved.prepared.map(Arc::new),
             formats: bind.result_formats,
             token: CancellationToken::new(),
             state: PortalState::Bound(values),

@@ -134,6 +134,9 @@ fn plain_value(sql_type: &SqlType, is_binary: bool, bytes: &[u8]) -> Option<Scal
             let DataType::Timestamp(_, zone) = sql_type.arrow() else { return None };
             ScalarValue::TimestampMicrosecond(Some(us + POSTGRES_EPOCH_US), zone)
         }
+        (SqlType::Int2, false) => str::from_utf8(bytes).ok()?.parse::<i16>().ok()?.into(),
+        (SqlType::Int4, false) => str::from_utf8(bytes).ok()?.parse::<i32>().ok()?.into(),
+        (SqlType::Int8, false) => str::from_utf8(bytes).ok()?.parse::<i64>().ok()?.into(),
         (SqlType::Float8, false) => {
             str::from_utf8(bytes).ok()?.parse::<f64>().ok().filter(|value| value.is_normal())?.into()
         }

@@ -1,5 +1,7 @@
 //! The statements and portals that a connection keeps between messages of the extended protocol.
 
+use std::sync::Arc;
+
 use datafusion::common::ScalarValue;
 use meridian_planner_base::statement_text::RecordedText;
 use meridian_planner_session::AnalyzedStatement;
@@ -22,7 +24,7 @@ pub struct SavedStatement {
 /// A statement with its parameters, and the state of its execution.
 pub struct Portal {
     pub(super) text: RecordedText,
-    pub(super) prepared: Option<AnalyzedStatement>,
+    pub(super) prepared: Option<Arc<AnalyzedStatement>>,
     /// Format codes of the result's columns.
     pub(super) formats: Vec<i16>,
     pub(super) token: CancellationToken,

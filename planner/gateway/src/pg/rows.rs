@@ -75,11 +75,13 @@ impl RowSource {
                 continue;
             }
             let count = usize::try_from(rows_max - sent).unwrap_or(usize::MAX).min(batch.num_rows());
-            let slice = batch.slice(0, count);
+            let rest = (count < batch.num_rows()).then(|| batch.slice(count, batch.num_rows() - count));
+            // A slice makes each column anew, which a wide row would notice.
+            let slice = if rest.is_some() { batch.slice(0, count) } else { batch };
             let mut rows = RowEncoder::try_new(&self.columns, &slice, format, binary, wire.encoding())?;
             rows.send(wire).await?;
             sent += count as u64;
-            self.rest = (count < batch.num_rows()).then(|| batch.slice(count, batch.num_rows() - count));
+            self.rest = rest;
         }
         Ok(SendProgress { rows: sent, is_end: false })
     }

@@ -1,6 +1,7 @@
 //! Keeps the planning of long IN lists linear. DataFusion estimates a filter `x IN (...)` by comparing each value with
 //! all others, whenever it rebuilds the filter. It does not look into an OR, so a long list becomes two.
 //! Before that, the optimizer would walk, copy and hash each value dozens of times, and so sees the list as one call.
+//! It sees a long list of ranges that way too.
 
 use std::cmp::Ordering;
 use std::hash::{Hash, Hasher};
@@ -11,6 +12,7 @@ use arrow::datatypes::{DataType, Schema};
 use datafusion::common::config::ConfigOptions;
 use datafusion::common::tree_node::{Transformed, TransformedResult};
 use datafusion::common::{Result, ScalarValue};
+use datafusion::execution::SessionState;
 use datafusion::logical_expr::expr::InList;
 use datafusion::logical_expr::{
     BinaryExpr, ColumnarValue, Expr, LogicalPlan, Operator, ScalarFunctionArgs, ScalarUDF, ScalarUDFImpl, Signature,
@@ -23,6 +25,8 @@ use datafusion::physical_plan::ExecutionPlan;
 use datafusion::physical_plan::filter::{FilterExec, FilterExecBuilder};
 use meridian_fragment::{PlanWalk, TreeWalk};
 
+use super::range_lists::RangeList;
+
 /// Most values of a list that stays whole. Comparing them takes some ten microseconds.
 const VALUES_MAX: usize = 128;
 
@@ -32,18 +36,27 @@ const SHOWN_MAX: usize = 1000;
 /// `(value)`: the test of a hidden list.
 #[derive(Debug)]
 pub(crate) struct IsListed {
-    list: Vec<Expr>,
-    negated: bool,
+    list: HiddenList,
     signature: Signature,
+}
+
+#[derive(Debug)]
+enum HiddenList {
+    Values { list: Vec<Expr>, negated: bool },
+    Ranges(RangeList),
 }
 
 /// Runs the optimizer without the long lists of constants that conditions compare columns with.
 pub(crate) fn without_long_lists(
     plan: LogicalPlan,
+    base: &SessionState,
     optimize: impl FnOnce(LogicalPlan) -> Result<LogicalPlan>,
 ) -> Result<LogicalPlan> {
     let hidden = plan.transform_up_nested(|mut node| {
-        let has_changed = if let LogicalPlan::Filter(filter) = &mut node { hide(&mut filter.predicate) } else { false };
+        let has_changed = match &mut node {
+            LogicalPlan::Filter(filter) => hide(&mut filter.predicate, &filter.input, base),
+            _ => false,
+        };
         Ok(Transformed::new_transformed(node, has_changed))
     })?;
     let plan = optimize(hidden.data)?;
@@ -62,15 +75,20 @@ pub(crate) fn without_long_lists(
     settled.data()
 }
 
-/// A scan's conditions only prune, and so many values prune little more than their range does.
+/// A scan's conditions only prune, and so many values prune little more than their range does. Ranges stay as they are.
 fn as_range(condition: Expr) -> Option<Expr> {
     let Expr::ScalarFunction(call) = &condition else { return Some(condition) };
     let (Some(test), [value]) = (call.func.inner().downcast_ref::<IsListed>(), call.args.as_slice()) else {
         return Some(condition);
     };
-    let values = test.list.iter().filter_map(Expr::as_literal).filter(|value| !value.is_null());
+    let (list, negated) = match &test.list {
+        HiddenList::Values { list, negated } => (list, *negated),
+        HiddenList::Ranges(ranges) => return Some(ranges.to_logical(value)),
+    };
+
+    let values = list.iter().filter_map(Expr::as_literal).filter(|value| !value.is_null());
     let data_type = values.clone().next()?.data_type();
-    if test.negated
+    if negated
         || !(data_type.is_integer() || matches!(data_type, DataType::Utf8 | DataType::Date32 | DataType::Timestamp(..)))
     {
         return None;
@@ -117,37 +135,52 @@ impl PhysicalOptimizerRule for ShowLists {
 
 impl IsListed {
     fn over(&self, value: &Arc<dyn PhysicalExpr>, schema: &Schema) -> Result<Arc<dyn PhysicalExpr>> {
+        let (list, negated) = match &self.list {
+            HiddenList::Values { list, negated } => (list, *negated),
+            HiddenList::Ranges(ranges) => return ranges.to_physical(value, schema),
+        };
+
         let test = |part: &[Expr]| {
             let list = part.iter().filter_map(Expr::as_literal).map(|value| lit(ScalarValue::clone(value))).collect();
-            in_list(Arc::clone(value), list, &self.negated, schema)
+            in_list(Arc::clone(value), list, &negated, schema)
         };
-        let (first, second) = self.list.split_at(self.list.len() / 2);
-        binary(test(first)?, if self.negated { Operator::And } else { Operator::Or }, test(second)?, schema)
+        let (first, second) = list.split_at(list.len() / 2);
+        binary(test(first)?, if negated { Operator::And } else { Operator::Or }, test(second)?, schema)
     }
 }
 
-fn hide(condition: &mut Expr) -> bool {
-    match condition {
-        Expr::BinaryExpr(BinaryExpr { left, op: Operator::And, right }) => hide(left) | hide(right),
+fn hide(condition: &mut Expr, input: &LogicalPlan, base: &SessionState) -> bool {
+    let (value, list) = match condition {
+        Expr::BinaryExpr(BinaryExpr { left, op: Operator::And, right }) => {
+            return hide(left, input, base) | hide(right, input, base);
+        }
+        Expr::BinaryExpr(BinaryExpr { op: Operator::Or, .. }) => {
+            let Some((column, ranges)) = RangeList::find(condition, input, base) else { return false };
+            (Expr::Column(column), HiddenList::Ranges(ranges))
+        }
         Expr::InList(InList { expr, list, negated })
             if list.len() > SHOWN_MAX
                 && expr.try_as_col().is_some()
                 && list.iter().all(|item| item.as_literal().is_some()) =>
         {
-            let signature = Signature::any(1, Volatility::Immutable);
-            let test = ScalarUDF::from(IsListed { list: std::mem::take(list), negated: *negated, signature });
-            *condition = test.call(vec![std::mem::take(expr)]);
-            true
+            (std::mem::take(expr.as_mut()), HiddenList::Values { list: std::mem::take(list), negated: *negated })
         }
-        _ => false,
-    }
+        _ => return false,
+    };
+
+    let signature = Signature::any(1, Volatility::Immutable);
+    *condition = ScalarUDF::from(IsListed { list, signature }).call(vec![value]);
+    true
 }
 
 fn shown(expr: Expr) -> Result<Transformed<Expr>> {
     if let Expr::ScalarFunction(call) = &expr
         && let (Some(test), [value]) = (call.func.inner().downcast_ref::<IsListed>(), call.args.as_slice())
     {
-        return Ok(Transformed::yes(value.clone().in_list(test.list.clone(), test.negated)));
+        return Ok(Transformed::yes(match &test.list {
+            HiddenList::Values { list, negated } => value.clone().in_list(list.clone(), *negated),
+            HiddenList::Ranges(ranges) => ranges.to_logical(value),
+        }));
     }
     Ok(Transformed::no(expr))
 }
@@ -163,7 +196,9 @@ impl Eq for IsListed {}
 
 impl Hash for IsListed {
     fn hash<H: Hasher>(&self, state: &mut H) {
-        self.list.len().hash(state);
+        if let HiddenList::Values { list, .. } = &self.list {
+            list.len().hash(state);
+        }
     }
 }
 

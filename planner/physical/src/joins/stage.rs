@@ -46,6 +46,7 @@ use super::{has_joins, over};
 use crate::estimate::CardinalityEstimator;
 use crate::heavy::stoppable;
 use crate::long_top::with_long_tops;
+use crate::number_sort::with_number_sorts;
 use crate::range_join::RangeJoinExec;
 use crate::remote_scan::RemoteScanExec;
 use crate::rules::cte_inputs::for_buffer;
@@ -101,7 +102,7 @@ impl JoinStageOptions {
             Some(threshold) => shuffled(plan, threshold, self.pushes_joins, &self.cancel)?,
             None => plan,
         };
-        stoppable(with_long_tops(with_subtotals(plan)?)?, &self.cancel)
+        stoppable(with_number_sorts(with_long_tops(with_subtotals(plan)?)?)?, &self.cancel)
     }
 
     /// Like [`Self::finish`], for a plan whose rows the data nodes insert if they can.

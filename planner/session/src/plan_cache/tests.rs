@@ -11,6 +11,7 @@ use meridian_planner_base::fixtures::environment;
 use meridian_planner_logical::generic_plan::NumberLiteralType;
 use meridian_planner_physical::joins::{JoinStageOptions, has_joins, prepare};
 use meridian_planner_physical::keyed::KeyedExec;
+use meridian_planner_physical::keyed_join::KeyedJoinExec;
 use meridian_planner_physical::remote_scan::RemoteScanExec;
 use meridian_planner_syntax::cacheable::CacheableStatement;
 use meridian_planner_syntax::statement::QueryStatement;
@@ -95,6 +96,7 @@ pub(crate) fn check_cached(bench: &QueryHarness, sql: &str, expected: &Result<Te
     if let Ok(new) = bench.plan_with(sql, &[])
         && !has_joins(&plan)
         && !plan.is::<KeyedExec>()
+        && !plan.is::<KeyedJoinExec>()
     {
         assert_eq!(scans_of(&plan), scans_of(&new.1), "{sql}");
     }

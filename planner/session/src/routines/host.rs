@@ -18,6 +18,7 @@ use meridian_planner_base::environment::StatementEnvironment;
 use meridian_planner_base::error::SqlError;
 use meridian_planner_base::errors::canceled;
 use meridian_planner_base::outcome::RowStream;
+use meridian_planner_base::panics::caught;
 use meridian_planner_base::supervision::PlanningLimits;
 use meridian_planner_catalog::routines::function::{FunctionHost, RoutineCallBatch, RoutineResults};
 use meridian_planner_catalog::statement_catalog::{CatalogOverlay, DeferredCommands, PolicySubject, StatementCatalog};
@@ -32,12 +33,13 @@ use tokio::task::{JoinSet, block_in_place};
 use tokio_util::sync::CancellationToken;
 
 use super::executor::RoutineExecutor;
+use super::lone_call::LoneCall;
 use super::reach::effects_of;
 use crate::session::{BorrowingSession, RoutineCaller, RoutineState, Session, SessionHost};
 use crate::state::cursors::{SessionCursors, WeakCursors};
 use crate::state::open_transaction::OpenTransaction;
 use crate::statement_snapshot::StatementSnapshot;
-use crate::stream::start;
+use crate::stream::{check, ready_within, start};
 use meridian_planner_write::parts::table_rewrite::TableRewrite;
 
 /// Limits the calls that block a thread at once. Tokio has 512 spare threads, and stalls without one.
@@ -72,9 +74,18 @@ impl FunctionHost for SessionHost {
         catalog: &StatementCatalog,
         environment: &StatementEnvironment,
     ) -> Result<RoutineResults, SqlError> {
-        let is_volatile = calls.candidate.callee.routine.stability.is_none();
-        let borrower = if is_volatile { self.caller().borrower.upgrade() } else { None };
+        let borrower = self.borrower_for(&calls);
         self.block_on_calls(calls, borrower, &self.cursors, catalog, environment)
+    }
+
+    fn start_calls<'a>(
+        &'a self,
+        calls: RoutineCallBatch<'a>,
+        catalog: &'a StatementCatalog,
+        environment: &'a StatementEnvironment,
+    ) -> BoxFuture<'a, Result<RoutineResults, SqlError>> {
+        let borrower = self.borrower_for(&calls);
+        Box::pin(self.run_calls(calls, borrower, &self.cursors, catalog, environment))
     }
 
     fn call_apart(
@@ -88,7 +99,11 @@ impl FunctionHost for SessionHost {
 }
 
 impl SessionHost {
-    /// Without a `borrower`, the calls run in a session that only reads, and that can use `cursors`.
+    fn borrower_for(&self, calls: &RoutineCallBatch<'_>) -> Option<Arc<BorrowingSession>> {
+        let is_volatile = calls.candidate.callee.routine.stability.is_none();
+        if is_volatile { self.caller().borrower.upgrade() } else { None }
+    }
+
     fn block_on_calls(
         &self,
         calls: RoutineCallBatch<'_>,
@@ -99,8 +114,20 @@ impl SessionHost {
     ) -> Result<RoutineResults, SqlError> {
         let crowded = |_| SqlError::new(INSUFFICIENT_RESOURCES, "too many functions are running at once");
         let _permit = BLOCKING_CALLS.try_acquire().map_err(crowded)?;
+        block_in_place(|| Handle::current().block_on(self.run_calls(calls, borrower, cursors, catalog, environment)))
+    }
+
+    /// Without a `borrower`, the calls run in a session that only reads, and that can use `cursors`.
+    async fn run_calls(
+        &self,
+        calls: RoutineCallBatch<'_>,
+        borrower: Option<Arc<BorrowingSession>>,
+        cursors: &WeakCursors,
+        catalog: &StatementCatalog,
+        environment: &StatementEnvironment,
+    ) -> Result<RoutineResults, SqlError> {
         let (caller, timeout) = (self.caller().clone(), environment.settings().statement_timeout());
-        // The blocked task may be the one that watches the statement's time.
+        // The calls may block the task that watches the statement's time.
         let mut timer = JoinSet::new();
         if let Some(timeout) = timeout {
             let cancel = caller.cancel.clone();
@@ -129,7 +156,7 @@ impl SessionHost {
                 }
             }
         };
-        block_in_place(|| Handle::current().block_on(limits.run(pin!(work))))
+        limits.run(pin!(work)).await
     }
 
     fn reader(
@@ -209,6 +236,10 @@ impl Session {
         cancel: &CancellationToken,
     ) -> Result<RowStream, SqlError> {
         let Some(loan) = self.lend_if_needed(changed) else { return start(plan, &self.gateway, cancel) };
+        if let Some(call) = LoneCall::of(&plan) {
+            return self.run_lone_call(&call, loan, cancel).await;
+        }
+
         let (gateway, cancel, memory) = (Arc::clone(&self.gateway), cancel.clone(), self.routine_memory());
         // A task of its own, so that this one still notices a client that leaves.
         let mut task = JoinSet::new();
@@ -223,6 +254,26 @@ impl Session {
             Ok(batch)
         };
         Ok(stream::iter(batches).map(release).boxed())
+    }
+
+    async fn run_lone_call(
+        &mut self,
+        call: &LoneCall<'_>,
+        loan: TransactionLoan,
+        cancel: &CancellationToken,
+    ) -> Result<RowStream, SqlError> {
+        let work = async {
+            check(cancel)?;
+            call.run().await
+        };
+        let row = caught(work).await;
+        self.take_back(Some(loan)).await;
+
+        let row = row?;
+        check(cancel)?;
+        let memory = self.routine_memory();
+        memory.try_grow(batch_bytes(&row))?;
+        Ok(ready_within(row, memory))
     }
 
     /// The next batch of a plan, whose functions get the transaction meanwhile, and the rest of its rows.

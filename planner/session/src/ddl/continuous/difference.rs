@@ -37,6 +37,8 @@ pub(super) struct RefreshCounts {
     pub inserted: usize,
 }
 
+type StoredHashes = HashMap<u128, DuplicateCounts>;
+
 /// The stored rows with one hash. There are several if the select list leaves out a key.
 #[derive(Default)]
 struct DuplicateCounts {
@@ -53,17 +55,62 @@ impl DdlExecutor<'_> {
         stamp: StatementStamp,
         cancel: &CancellationToken,
     ) -> Result<RefreshCounts, SqlError> {
-        let (table, stored_rows) = (&aggregate.materialization, parse_query_text(&aggregate.stored_rows(buckets)?)?);
+        let table = &aggregate.materialization;
+        let stored_query = parse_query_text(&aggregate.stored_rows(buckets)?)?;
+        let stored_rows = self.plan_for(table, &stored_query, catalog)?;
+
         let memory = MemoryConsumer::new("refresh").register(&self.session.gateway.runtime.memory_pool);
-        let (mut stored, mut written) = (HashMap::<u128, DuplicateCounts>::new(), RefreshCounts::default());
-        let mut rows = self.rows_for(table, &stored_rows, catalog, cancel).await?;
+        let mut stored = StoredHashes::new();
+        let mut rows = self.rows_for(table, &stored_rows, cancel).await?;
         while let Some(batch) = rows.try_next().await? {
             hashes_of_rows(table, &batch)?.into_iter().for_each(|hash| stored.entry(hash).or_default().outdated += 1);
             memory.try_resize(stored.capacity() * size_of::<(u128, DuplicateCounts)>())?;
         }
 
         let computed = self.plan_for(table, &aggregate.computed_rows(buckets, catalog)?, catalog)?;
-        let mut rows = self.start_computing(table, &computed, stored.is_empty(), cancel).await?.fuse();
+        let mut written = self.insert_missing(table, &computed, &mut stored, stamp, cancel).await?;
+
+        stored.retain(|_, copies| copies.outdated > 0);
+        if stored.is_empty() {
+            return Ok(written);
+        }
+        let mut rows = self.rows_for(table, &stored_rows, cancel).await?;
+        while let Some(batch) = rows.try_next().await? {
+            let deleted = chosen(table, &batch, |hash| stored.contains_key(&hash))?;
+            // A tombstone hides all equal rows (R19), so the confirmed ones are written again.
+            let inserted = chosen(table, &deleted, |hash| {
+                stored.get_mut(&hash).is_some_and(|entry| take_one(&mut entry.confirmed))
+            })?;
+            self.write_rows(table, [deleted, inserted], stamp, &mut written).await?;
+        }
+        Ok(written)
+    }
+
+    /// Like [`Self::write_difference`], for buckets that are known to have no stored rows.
+    pub(super) async fn write_new_buckets(
+        &mut self,
+        aggregate: &ResolvedAggregate,
+        buckets: &TimeSet,
+        catalog: &StatementCatalog,
+        stamp: StatementStamp,
+        cancel: &CancellationToken,
+    ) -> Result<RefreshCounts, SqlError> {
+        let table = &aggregate.materialization;
+        let computed = self.plan_for(table, &aggregate.computed_rows(buckets, catalog)?, catalog)?;
+        self.insert_missing(table, &computed, &mut StoredHashes::new(), stamp, cancel).await
+    }
+
+    /// Inserts the computed rows that are not stored, and confirms the others.
+    async fn insert_missing(
+        &mut self,
+        table: &Arc<Table>,
+        computed: &LogicalPlan,
+        stored: &mut StoredHashes,
+        stamp: StatementStamp,
+        cancel: &CancellationToken,
+    ) -> Result<RefreshCounts, SqlError> {
+        let mut written = RefreshCounts::default();
+        let mut rows = self.start_computing(table, computed, stored.is_empty(), cancel).await?.fuse();
         loop {
             let next = self.open_writes()?.unless_failed(next_portions(&mut rows, table.schema.columns.len())).await?;
             let Some((batch, portions)) = next? else { break };
@@ -84,20 +131,6 @@ impl DdlExecutor<'_> {
             self.write_rows(table, [batch.slice(0, 0), inserted], stamp, &mut written).await?;
         }
         self.open_writes()?.wait_durable().await?;
-
-        stored.retain(|_, copies| copies.outdated > 0);
-        if stored.is_empty() {
-            return Ok(written);
-        }
-        let mut rows = self.rows_for(table, &stored_rows, catalog, cancel).await?;
-        while let Some(batch) = rows.try_next().await? {
-            let deleted = chosen(table, &batch, |hash| stored.contains_key(&hash))?;
-            // A tombstone hides all equal rows (R19), so the confirmed ones are written again.
-            let inserted = chosen(table, &deleted, |hash| {
-                stored.get_mut(&hash).is_some_and(|entry| take_one(&mut entry.confirmed))
-            })?;
-            self.write_rows(table, [deleted, inserted], stamp, &mut written).await?;
-        }
         Ok(written)
     }
 
@@ -132,17 +165,15 @@ impl DdlExecutor<'_> {
         start(plan, &self.session.gateway, cancel)
     }
 
-    /// The rows of a query, with the types of a table's columns.
+    /// The rows of a plan from [`Self::plan_for`].
     async fn rows_for(
         &self,
         table: &Arc<Table>,
-        query: &ast::Query,
-        catalog: &StatementCatalog,
+        plan: &LogicalPlan,
         cancel: &CancellationToken,
     ) -> Result<RowStream, SqlError> {
-        let plan = self.plan_for(table, query, catalog)?;
         let (rows, table) =
-            (start(self.session.physical(&plan, cancel).await?, &self.session.gateway, cancel)?, Arc::clone(table));
+            (start(self.session.physical(plan, cancel).await?, &self.session.gateway, cancel)?, Arc::clone(table));
         Ok(rows
             .map(move |batch| batch.and_then(|batch| whole_rows(&table, batch.columns().to_vec(), batch.num_rows())))
             .boxed())

@@ -5,16 +5,16 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use datafusion::scalar::ScalarValue;
-use meridian_hyperfunctions::{BucketGrid, quote_identifier};
+use meridian_cluster::transaction::StatementStamp;
 use meridian_planner_base::error::SqlError;
 use meridian_planner_catalog::continuous::{ResolvedAggregate, range_of, time_column, times_of};
 use meridian_planner_catalog::statement_catalog::StatementCatalog;
 use meridian_planner_catalog::timescale::catalog_functions::{batches_of, refresh_of_job, time_bound};
+use meridian_planner_physical::latest_time::latest_time;
 use meridian_planner_syntax::calls::{REFRESH, REFRESH_POLICY, called_procedure};
 use meridian_planner_syntax::statements::continuous::{RefreshBatching, RefreshCall};
 use meridian_proto::command::MetaCommand;
 use meridian_proto::continuous::{RefreshState, TimeSet};
-use meridian_proto::row_hash::numbers_of_times;
 use meridian_proto::sqlstate::{INVALID_PARAMETER_VALUE, SUCCESSFUL_COMPLETION, UNDEFINED_TABLE};
 use meridian_proto::time_cover::TimeCover;
 use meridian_proto::{Rejection, SqlType, TimeRange, TimeUs, Ts};
@@ -24,7 +24,6 @@ use tokio_util::sync::CancellationToken;
 use super::difference::RefreshCounts;
 use crate::ddl::DdlExecutor;
 use crate::stream::cancellable;
-use crate::transaction::pending_ddl::path;
 
 impl DdlExecutor<'_> {
     /// The refresh that a CALL asks for; `None` for other procedures.
@@ -108,12 +107,13 @@ impl DdlExecutor<'_> {
         }
         let stamp = snapshot.stamp();
         let portions = cancellable(cancel, self.portions(&due, &aggregate, &grid, &catalog)).await?;
+        let last_stored = find_last_bucket(&aggregate, &catalog, cancel).await?;
         for buckets in &portions {
-            let shuffled =
-                Box::pin(self.write_shuffled_difference(&aggregate, buckets, &catalog, stamp, cancel)).await?;
-            let written = match shuffled {
-                Some(written) => written,
-                None => Box::pin(self.write_difference(&aggregate, buckets, &catalog, stamp, cancel)).await?,
+            let may_be_stored = buckets.ranges().any(|range| Some(range.start) <= last_stored);
+            let written = if may_be_stored {
+                self.replace_buckets(&aggregate, buckets, &catalog, stamp, cancel).await?
+            } else {
+                Box::pin(self.write_new_buckets(&aggregate, buckets, &catalog, stamp, cancel)).await?
             };
             let RefreshCounts { computed, deleted, inserted } = written;
             self.session.notice(
@@ -122,16 +122,34 @@ impl DdlExecutor<'_> {
                 format!("computed {computed}, deleted {deleted}, inserted {inserted} row(s)"),
             );
         }
+
+        let with_writes = self.session.catalog_now(cancel).await?;
+        self.session.check_unfenced(&with_writes.view)?;
+        let last_bucket = find_last_bucket(&aggregate, &with_writes, cancel).await?;
         let refresh_state = RefreshState {
             revision: before.revision + 1,
             snapshot: snapshot.ts,
-            watermark: self.watermark(&aggregate, &grid, cancel).await?,
+            watermark: last_bucket.map_or(TimeUs::NEG_INFINITY, |last| grid.after(last)),
             stale: times_of(&stale.without(refresh.window), &grid).with(live).bounded(),
         };
         let is_new = catalog.view.objects().all(|object| object.oid != refresh.view);
         let read_chunks =
             catalog.view.chunks_of(aggregate.source.id).take_while(|_| is_new).map(|chunk| chunk.id).collect();
         self.session.queue_ddl(MetaCommand::SetRefreshState { view: refresh.view, refresh_state, read_chunks })
+    }
+
+    async fn replace_buckets(
+        &mut self,
+        aggregate: &ResolvedAggregate,
+        buckets: &TimeSet,
+        catalog: &StatementCatalog,
+        stamp: StatementStamp,
+        cancel: &CancellationToken,
+    ) -> Result<RefreshCounts, SqlError> {
+        match Box::pin(self.write_shuffled_difference(aggregate, buckets, catalog, stamp, cancel)).await? {
+            Some(written) => Ok(written),
+            None => Box::pin(self.write_difference(aggregate, buckets, catalog, stamp, cancel)).await,
+        }
     }
 
     /// The buckets that may differ from their source at the snapshot, also outside of the window.
@@ -188,18 +206,18 @@ impl DdlExecutor<'_> {
         }
         Ok(ranges.into_iter().collect())
     }
+}
 
-    async fn watermark(
-        &mut self,
-        aggregate: &ResolvedAggregate,
-        grid: &BucketGrid,
-        cancel: &CancellationToken,
-    ) -> Result<TimeUs, SqlError> {
-        let bucket = time_column(&aggregate.materialization)?;
-        let query = format!("SELECT max({}) FROM {}", quote_identifier(&bucket.name), path(&aggregate.materialization));
-        let last = numbers_of_times(self.session.rows_of(&query, cancel).await?.column(0))?.iter().flatten().next();
-        Ok(last.map_or(TimeUs::NEG_INFINITY, |last| grid.after(range_of(last, last, &bucket.sql_type).start)))
-    }
+/// The start of the last bucket that has a stored row.
+async fn find_last_bucket(
+    aggregate: &ResolvedAggregate,
+    catalog: &StatementCatalog,
+    cancel: &CancellationToken,
+) -> Result<Option<TimeUs>, SqlError> {
+    let table = &aggregate.materialization;
+    let bucket_type = &time_column(table)?.sql_type;
+    let last = cancellable(cancel, Box::pin(latest_time(&catalog.view, table, Arc::clone(&catalog.source)))).await?;
+    Ok(last.map(|last| range_of(last, last, bucket_type).start))
 }
 
 /// The times of a real-time source's computed rows, which change without a write to its materialization.
