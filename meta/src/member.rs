@@ -351,12 +351,10 @@ impl Shared {
             channels: self.options.channels.clone(),
             intervals: self.options.intervals,
             snapshot_every_entries: self.options.snapshot_every_entries,
+            is_founder: matches!(identity.stage, JoinStage::Founding { .. }),
         };
         let group = RaftGroup::start(options, opened).await?;
         *self.group.lock() = Some(group.clone());
-        if matches!(identity.stage, JoinStage::Founding { .. }) {
-            group.initialize(&self.options.address).await?;
-        }
         group.elect_if_alone().await;
         Ok((identity, group))
     }

@@ -8,6 +8,7 @@ mod slices;
 mod network;
 mod replication;
 mod pre_vote;
+mod read_index;
 mod transfer;
 mod unconfirmed;
 mod votes;
@@ -15,6 +16,7 @@ mod votes;
 mod tests;
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::fmt;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
@@ -28,8 +30,10 @@ use meridian_proto::start::ProcessStart;
 use meridian_proto::{ClusterId, NodeId, Rejection, WIRE_VERSION, wire};
 use messages::{EnvelopeMessage, IncomingSnapshot};
 use network::{ExpulsionSignal, RaftTransport};
-use openraft::error::{CheckIsLeaderError, ClientWriteError, RaftError};
-use openraft::{BasicNode, ChangeMembers, Config, Raft, ServerState, SnapshotPolicy};
+use openraft::async_runtime::WatchReceiver;
+use openraft::errors::{ClientWriteError, ForwardReason, RaftError};
+use openraft::impls::leader_id_adv::LeaderId;
+use openraft::{BasicNode, ChangeMembers, Config, ServerState, SnapshotPolicy};
 use parking_lot::{Mutex, MutexGuard};
 use prost::Message;
 use slices::IncomingSlices;
@@ -41,7 +45,7 @@ pub use votes::LeaderClaim;
 
 use crate::catalog::{CommandProposal, LeaderNonce, ProposalResult};
 use crate::error::MetaError;
-use crate::log::{EntryId, LogStore, OpenedLog, RaftSnapshot, StoredVote};
+use crate::log::{EntryId, LogStore, MemberConfig, MetaLogEntry, OpenedLog, RaftPayload, StoredVote};
 
 openraft::declare_raft_types!(
     /// Our types, as openraft needs them.
@@ -50,13 +54,25 @@ openraft::declare_raft_types!(
         R = ApplyResult,
         NodeId = u64,
         Node = BasicNode,
-        Entry = openraft::Entry<TypeConfig>,
-        SnapshotData = Arc<RaftSnapshot>,
+        LeaderId = RaftLeaderId,
 );
+
+/// Ordered by term and then by node, as [`EntryId`] is. All members of a group must compare votes in the same way.
+type RaftLeaderId = LeaderId<u64, u64>;
+type RaftLogId = openraft::LogId<RaftLeaderId>;
+type RaftVote = openraft::Vote<RaftLeaderId>;
+type RaftEntry = openraft::type_config::alias::EntryOf<TypeConfig>;
+type Raft = openraft::Raft<TypeConfig, CatalogStateMachine>;
 
 /// A proposal in its form in the log: an encoded `ProposeRequest`, then a [`LeaderNonce`].
 #[derive(Clone, Debug, PartialEq, Eq, serde::Serialize, serde::Deserialize)]
 pub(crate) struct CommandBytes(Vec<u8>);
+
+impl fmt::Display for CommandBytes {
+    fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(formatter, "a command of {} bytes", self.0.len())
+    }
+}
 
 /// The result of an entry. It is never serialised, since it goes from the state machine to the proposer within one
 /// process.
@@ -84,7 +100,7 @@ pub struct RaftIntervals {
 }
 
 impl Default for RaftIntervals {
-    /// A silence of 1.1 to 1.4 s, noticed within a tick of 0.4 s: a new leader within 2 s.
+    /// A silence of 1.1 to 1.4 s: a new leader within 2 s.
     fn default() -> Self {
         Self {
             heartbeat: Duration::from_millis(250),
@@ -103,6 +119,8 @@ pub struct GroupOptions {
     pub intervals: RaftIntervals,
     /// Entries after which a new Raft snapshot is made and the log before it is purged.
     pub snapshot_every_entries: u64,
+    /// Whether this member creates the group, unless its directory has one already.
+    pub is_founder: bool,
 }
 
 /// One term of leadership: a term with the member that a quorum made its leader. Later terms are greater.
@@ -145,7 +163,7 @@ pub struct RaftMembership {
 pub struct RaftGroup(Arc<Inner>);
 
 struct Inner {
-    raft: Raft<TypeConfig>,
+    raft: Raft,
     store: LogStore,
     arriving: IncomingSnapshot,
     slices: IncomingSlices,
@@ -187,7 +205,7 @@ impl RaftGroup {
             cluster: options.cluster,
             channels: options.channels,
             book: book.clone(),
-            heartbeat: options.intervals.heartbeat,
+            intervals: options.intervals,
             next_transfer: Arc::default(),
             start: options.start.clone(),
             address: options.address.clone(),
@@ -197,6 +215,9 @@ impl RaftGroup {
             invited_term: Arc::default(),
             unreachable: Arc::default(),
         };
+        if options.is_founder {
+            found(&opened.store, node, &options.address).await?;
+        }
         resign(&opened.store, node).await?;
         let storage = RaftStorage(opened.store.clone());
         let raft = Raft::new(node.0, config, network.clone(), storage, machine).await;
@@ -224,28 +245,20 @@ impl RaftGroup {
         })))
     }
 
-    /// Makes this member the only one of a new group, unless the group already exists.
-    pub async fn initialize(&self, address: &str) -> Result<(), MetaError> {
-        let stopped = |error: &dyn std::fmt::Display| MetaError::Stopped(error.to_string());
-        if self.0.raft.is_initialized().await.map_err(|error| stopped(&error))? {
-            return Ok(());
-        }
-        let members = BTreeMap::from([(self.node().0, BasicNode::new(address))]);
-        self.0.raft.initialize(members).await.map_err(|error| stopped(&error))
-    }
-
     /// Starts an election at once if this member is the only voter.
     pub async fn elect_if_alone(&self) {
         let mut metrics = self.0.raft.metrics();
         // Raft publishes the membership that it found on disk shortly after its start. If it takes longer, Raft's own
         // timer starts the election.
-        let known = metrics.wait_for(|metrics| metrics.membership_config.membership().nodes().next().is_some());
+        let known = metrics.wait_until(|metrics| metrics.membership_config.nodes().next().is_some());
         let _ = tokio::time::timeout(FIRST_METRICS, known).await;
-        let alone = self.membership().voters == BTreeSet::from([self.node().0]);
-        if alone && self.leadership().is_none() {
+
+        // Raft does it by itself, unless this member's last vote was for another one.
+        let is_alone = self.membership().voters == BTreeSet::from([self.node().0]);
+        if is_alone && self.vote().is_some_and(|vote| vote.leader != self.node()) {
             // Triggering an election fails only if the member is stopping. Callers that wait for it get an error of
             // their own.
-            let _ = self.0.raft.trigger().elect().await;
+            let _ = self.0.raft.trigger().elect(false).await;
         }
     }
 
@@ -291,9 +304,47 @@ impl RaftGroup {
     /// proposed.
     pub async fn propose(&self, proposal: &CommandProposal) -> Result<(ProposalResult, Leadership), RaftFailure> {
         let _in_flight = self.0.proposals.read().await;
-        if self.leadership().is_none() || self.is_paused() || self.is_handing_over() {
-            return Err(self.not_leader());
+        let mut metrics = self.0.raft.metrics();
+        loop {
+            if self.leadership().is_none() || self.is_paused() || self.is_handing_over() {
+                return Err(self.not_leader());
+            }
+
+            let answered_at = metrics.borrow_watched().last_quorum_acked;
+            if let Some(applied) = self.try_propose(proposal).await? {
+                return Ok(applied);
+            }
+
+            let answered = metrics
+                .wait_until(|metrics| metrics.last_quorum_acked != answered_at || metrics.state != ServerState::Leader);
+            answered.await.map_err(|_| self.not_leader())?;
         }
+    }
+
+    /// `None` if Raft has appended nothing because no quorum has answered it lately, as just after an election.
+    async fn try_propose(
+        &self,
+        proposal: &CommandProposal,
+    ) -> Result<Option<(ProposalResult, Leadership)>, RaftFailure> {
+        match self.0.raft.client_write(self.encode_proposal(proposal)).await {
+            Ok(response) => match response.data.answer {
+                Some(answer) => Ok(Some((answer, leadership_of(&response.log_id)))),
+                None => Err(RaftFailure::Unavailable("the applied entry has no result".to_owned())),
+            },
+            Err(RaftError::APIError(ClientWriteError::ForwardToLeader(forward))) => match forward.reason {
+                ForwardReason::LeaseExpired => Ok(None),
+                _ => Err(self.not_leader()),
+            },
+            // The next leader's log has overwritten the entry here. Another member may still have it, and bring it back
+            // as a later leader.
+            Err(RaftError::APIError(ClientWriteError::LogEntryDiscarded(_))) => {
+                Err(RaftFailure::Unavailable("the leader lost its leadership".to_owned()))
+            }
+            Err(error) => Err(RaftFailure::Unavailable(error.to_string())),
+        }
+    }
+
+    fn encode_proposal(&self, proposal: &CommandProposal) -> CommandBytes {
         let request = wire::ProposeRequest {
             command: Some(proposal.command.clone().into()),
             producer: proposal.producer.0,
@@ -302,41 +353,7 @@ impl RaftGroup {
         };
         let mut bytes = request.encode_to_vec();
         bytes.extend(LeaderNonce { mark: self.0.start.nonce.0 }.encode_to_vec());
-        match self.0.raft.client_write(CommandBytes(bytes)).await {
-            Ok(response) => {
-                let leadership = leadership_of(&response.log_id);
-                let answer = response.data.answer.map(|answer| (answer, leadership));
-                answer.ok_or_else(|| RaftFailure::Unavailable("the applied entry has no result".to_owned()))
-            }
-            // This also covers an entry that the next leader's log has overwritten here. Another member may still have
-            // it, and bring it back as a later leader.
-            Err(RaftError::APIError(ClientWriteError::ForwardToLeader(_))) => {
-                Err(RaftFailure::Unavailable("the leader lost its leadership".to_owned()))
-            }
-            Err(error) => Err(RaftFailure::Unavailable(error.to_string())),
-        }
-    }
-
-    /// Lets a quorum confirm that this member leads now.
-    pub async fn confirm(&self) -> Result<ReadIndex, RaftFailure> {
-        // A question to the other members would keep them from electing another leader.
-        if self.is_paused() {
-            return Err(self.not_leader());
-        }
-
-        let confirmed = self.0.raft.get_read_log_id().await;
-        match confirmed {
-            Ok(_) => self.failed_confirmations().forget(),
-            Err(_) => self.failed_confirmations().note_failure(Instant::now()),
-        }
-
-        match confirmed {
-            // A leader reads at least at its own first entry, so this entry's term is its own.
-            Ok((Some(read), _)) => Ok(ReadIndex { leadership: leadership_of(&read), index: read.index }),
-            Ok((None, _)) => Err(RaftFailure::Unavailable("the leader has just been elected".to_owned())),
-            Err(RaftError::APIError(CheckIsLeaderError::ForwardToLeader(_))) => Err(self.not_leader()),
-            Err(error) => Err(RaftFailure::Unavailable(error.to_string())),
-        }
+        CommandBytes(bytes)
     }
 
     pub(crate) fn failed_confirmations(&self) -> MutexGuard<'_, FailedConfirmations> {
@@ -389,7 +406,7 @@ impl RaftGroup {
     #[must_use]
     pub fn leadership(&self) -> Option<Leadership> {
         let metrics = self.0.raft.metrics();
-        let metrics = metrics.borrow();
+        let metrics = metrics.borrow_watched();
         let leads = metrics.state == ServerState::Leader && metrics.vote.committed;
         leads.then(|| Leadership { term: metrics.vote.leader_id.term, leader: self.node() })
     }
@@ -400,7 +417,7 @@ impl RaftGroup {
     pub fn sole_leadership(&self) -> Option<Leadership> {
         let is_sole = {
             let metrics = self.0.raft.metrics();
-            let metrics = metrics.borrow();
+            let metrics = metrics.borrow_watched();
             metrics.running_state.is_ok()
                 && metrics.membership_config.membership().nodes().count() == 1
                 && metrics.last_applied.map(|applied| applied.index) == metrics.last_log_index
@@ -437,12 +454,12 @@ impl RaftGroup {
 
     #[must_use]
     pub fn leader(&self) -> Option<NodeId> {
-        self.0.raft.metrics().borrow().current_leader.map(NodeId)
+        self.0.raft.metrics().borrow_watched().current_leader.map(NodeId)
     }
 
     #[must_use]
     pub fn term(&self) -> u64 {
-        self.0.raft.metrics().borrow().current_term
+        self.0.raft.metrics().borrow_watched().current_term
     }
 
     /// The leader's address, or an empty string if it is unknown.
@@ -455,7 +472,7 @@ impl RaftGroup {
     #[must_use]
     pub fn address_of(&self, node: NodeId) -> Option<String> {
         let metrics = self.0.raft.metrics();
-        let at_joining = metrics.borrow().membership_config.membership().get_node(&node.0).map(|n| n.addr.clone());
+        let at_joining = metrics.borrow_watched().membership_config.get_node(&node.0).map(|basic| basic.addr.clone());
         self.0.book.get(node.0).or(at_joining)
     }
 
@@ -473,12 +490,12 @@ impl RaftGroup {
 
     #[must_use]
     pub fn membership(&self) -> RaftMembership {
-        let metrics = self.0.raft.metrics().borrow().clone();
+        let metrics = self.0.raft.metrics().borrow_watched().clone();
         let membership = metrics.membership_config.membership();
         let matched = metrics.replication.unwrap_or_default();
         RaftMembership {
             voters: membership.voter_ids().collect(),
-            learners: membership.learner_ids().collect(),
+            learners: membership.non_write_voter_ids().collect(),
             matched: matched.into_iter().map(|(node, last)| (node, last.map_or(0, |last| last.index))).collect(),
             is_changing: membership.get_joint_config().len() > 1,
         }
@@ -487,7 +504,7 @@ impl RaftGroup {
     /// Index of the last entry of this member's log.
     #[must_use]
     pub fn last_index(&self) -> u64 {
-        self.0.raft.metrics().borrow().last_log_index.unwrap_or(0)
+        self.0.raft.metrics().borrow_watched().last_log_index.unwrap_or(0)
     }
 
     /// Adds a member that receives the log but does not vote.
@@ -498,6 +515,17 @@ impl RaftGroup {
 
     /// Makes exactly these members voters. A former voter stays as a learner.
     pub async fn set_voters(&self, voters: BTreeSet<u64>) -> Result<(), RaftFailure> {
+        // A change that is half done ends first. Raft would add a third set of voters, and an entry holds at most two.
+        let sets = self.0.raft.metrics().borrow_watched().membership_config.get_joint_config().clone();
+        if let [_, wanted] = sets.as_slice()
+            && *wanted != voters
+        {
+            self.replace_voters(wanted.clone()).await?;
+        }
+        self.replace_voters(voters).await
+    }
+
+    async fn replace_voters(&self, voters: BTreeSet<u64>) -> Result<(), RaftFailure> {
         let changed = self.0.raft.change_membership(ChangeMembers::ReplaceAllVoters(voters), true).await;
         changed.map(|_| ()).map_err(|error| RaftFailure::Unavailable(error.to_string()))
     }
@@ -514,9 +542,9 @@ impl RaftGroup {
     #[must_use]
     pub fn quorum_silence(&self) -> Option<Duration> {
         let led_for = self.led_for()?;
-        let metrics = self.0.raft.metrics().borrow().clone();
         // A leader that never had an answer has no time for it.
-        let answered = metrics.millis_since_quorum_ack.map(Duration::from_millis);
+        let answered_at = self.0.raft.metrics().borrow_watched().last_quorum_acked;
+        let answered = answered_at.map(|at| openraft::Instant::elapsed(&at.into_inner()));
         (self.membership().voters.len() > 1).then(|| answered.unwrap_or(led_for).min(led_for))
     }
 
@@ -670,6 +698,8 @@ impl RaftGroup {
         self.0.store.stop_waiting();
         // An error means that Raft has already stopped.
         let _ = self.0.raft.shutdown().await;
+        // Raft leaves its transfers of entries running, and a pause ends them.
+        self.0.is_paused.store(true, Ordering::Release);
         self.0.store.close().await;
     }
 }
@@ -685,14 +715,30 @@ fn config(options: &GroupOptions) -> Result<Config, MetaError> {
         replication_lag_threshold: options.snapshot_every_entries * 2,
         snapshot_policy: SnapshotPolicy::LogsSinceLast(options.snapshot_every_entries),
         max_in_snapshot_log_to_keep: ENTRIES_KEPT.min(options.snapshot_every_entries),
+        // Members of earlier releases lack this message.
+        enable_pre_vote: Some(false),
+        // A restarted leader must not depose its successor. It waits for its timer, which `pre_vote` can hold back.
+        enable_leader_restore: Some(false),
         ..Config::default()
     };
     config.validate().map_err(|error| MetaError::Stopped(error.to_string()))
 }
 
-/// Gives up a leadership that the previous process of this member had. openraft would restore it without asking any
-/// other member. A member that was removed, or whose peers have moved, would then believe that it leads, and would not
-/// look for the others.
+/// Writes the first entry of a new group, unless the group exists. openraft's own first entry would name the founder in
+/// its id, where the format has zeros.
+async fn found(store: &LogStore, node: NodeId, address: &str) -> Result<(), MetaError> {
+    let (_, last) = store.bounds();
+    if last.is_some() || store.vote().is_some() {
+        return Ok(());
+    }
+
+    let members = MemberConfig { voters: vec![[node.0].into()], addresses: [(node.0, address.to_owned())].into() };
+    let first = MetaLogEntry { id: EntryId::default(), payload: RaftPayload::Members(members) };
+    store.append_and_sync(vec![first]).await.map_err(|error| MetaError::Stopped(error.to_string()))
+}
+
+/// Gives up a leadership that the previous process of this member had. openraft does so only in memory, and not for a
+/// member that was removed. Such a member would name itself as the leader.
 async fn resign(store: &LogStore, node: NodeId) -> Result<(), MetaError> {
     match store.vote() {
         Some(vote) if vote.committed && vote.node == node.0 => {
@@ -703,14 +749,14 @@ async fn resign(store: &LogStore, node: NodeId) -> Result<(), MetaError> {
     }
 }
 
-fn leadership_of(id: &openraft::LogId<u64>) -> Leadership {
+fn leadership_of(id: &RaftLogId) -> Leadership {
     Leadership { term: id.leader_id.term, leader: NodeId(id.leader_id.node_id) }
 }
 
-fn to_raft_id(id: EntryId) -> openraft::LogId<u64> {
-    openraft::LogId::new(openraft::CommittedLeaderId::new(id.term, id.node), id.index)
+fn to_raft_id(id: EntryId) -> RaftLogId {
+    RaftLogId::new(RaftLeaderId { term: id.term, node_id: id.node }, id.index)
 }
 
-fn to_entry_id(id: &openraft::LogId<u64>) -> EntryId {
+fn to_entry_id(id: &RaftLogId) -> EntryId {
     EntryId { term: id.leader_id.term, node: id.leader_id.node_id, index: id.index }
 }

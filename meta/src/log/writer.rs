@@ -163,6 +163,14 @@ impl LogStore {
         self.send(Operation::Append(entries, done));
     }
 
+    /// Appends entries, and waits until they are durable.
+    pub async fn append_and_sync(&self, entries: Vec<MetaLogEntry>) -> io::Result<()> {
+        let (sender, receiver) = oneshot::channel();
+        // The receiver is gone if its caller no longer waits.
+        self.append(entries, Box::new(|result| drop(sender.send(result))));
+        receiver.await.unwrap_or_else(|_| Err(closed()))
+    }
+
     /// Removes the entry at `index` and all later ones.
     pub async fn truncate(&self, index: u64) -> io::Result<()> {
         self.memory().entries.split_off(&index);
@@ -496,12 +504,6 @@ mod tests {
         MetaLogEntry { id: EntryId { term: 1, node: 1, index }, payload: RaftPayload::Command(vec![1; 100]) }
     }
 
-    async fn append(store: &LogStore, entries: Vec<MetaLogEntry>) -> io::Result<()> {
-        let (sender, receiver) = oneshot::channel();
-        store.append(entries, Box::new(|result| drop(sender.send(result))));
-        receiver.await.unwrap()
-    }
-
     fn vote() -> StoredVote {
         StoredVote { term: 1, node: 1, committed: true }
     }
@@ -511,7 +513,7 @@ mod tests {
         let directory = tempfile::tempdir().unwrap();
         let store = LogStore::open(directory.path()).unwrap().store;
         store.save_vote(vote()).await.unwrap();
-        append(&store, (0..10).map(entry).collect()).await.unwrap();
+        store.append_and_sync((0..10).map(entry).collect()).await.unwrap();
         store.truncate(8).await.unwrap();
         store.close().await;
         let opened = LogStore::open(directory.path()).unwrap();
@@ -530,7 +532,7 @@ mod tests {
         let directory = tempfile::tempdir().unwrap();
         let OpenedLog { store, snapshots, .. } = LogStore::open(directory.path()).unwrap();
         store.save_vote(vote()).await.unwrap();
-        append(&store, (0..10).map(entry).collect()).await.unwrap();
+        store.append_and_sync((0..10).map(entry).collect()).await.unwrap();
         snapshots.save(&snapshot(20)).unwrap();
         store.purge(entry(20).id).await.unwrap();
         assert_eq!(store.bounds(), (Some(entry(20).id), Some(entry(20).id)));
@@ -547,7 +549,7 @@ mod tests {
         let directory = tempfile::tempdir().unwrap();
         let OpenedLog { store, snapshots, .. } = LogStore::open(directory.path()).unwrap();
         store.save_vote(vote()).await.unwrap();
-        append(&store, (0..10).map(entry).collect()).await.unwrap();
+        store.append_and_sync((0..10).map(entry).collect()).await.unwrap();
         store.purge(entry(20).id).await.unwrap();
         assert_eq!(store.bounds(), (Some(entry(20).id), Some(entry(20).id)));
         let (sender, mut appended) = oneshot::channel();
@@ -595,11 +597,11 @@ mod tests {
         let directory = tempfile::tempdir().unwrap();
         let store = LogStore::open(directory.path()).unwrap().store;
         let first = MetaLogEntry { payload: RaftPayload::Members(super::super::MemberConfig::default()), ..entry(0) };
-        append(&store, vec![first]).await.unwrap();
+        store.append_and_sync(vec![first]).await.unwrap();
         store.close().await;
         let store = LogStore::open(directory.path()).unwrap().store;
         assert_eq!((store.vote(), store.bounds().1), (None, Some(entry(0).id)));
-        append(&store, vec![entry(1)]).await.unwrap();
+        store.append_and_sync(vec![entry(1)]).await.unwrap();
         store.close().await;
         assert!(LogStore::open(directory.path()).is_err(), "an entry after the first one was voted for");
     }
@@ -609,7 +611,7 @@ mod tests {
         let directory = tempfile::tempdir().unwrap();
         let store = LogStore::open(directory.path()).unwrap().store;
         store.save_vote(vote()).await.unwrap();
-        append(&store, vec![entry(0)]).await.unwrap();
+        store.append_and_sync(vec![entry(0)]).await.unwrap();
         store.close().await;
         std::fs::remove_file(directory.path().join("vote")).unwrap();
         let error = LogStore::open(directory.path()).err().unwrap().to_string();
@@ -621,12 +623,12 @@ mod tests {
         let directory = tempfile::tempdir().unwrap();
         let store = LogStore::open(directory.path()).unwrap().store;
         store.save_vote(vote()).await.unwrap();
-        append(&store, vec![entry(0)]).await.unwrap();
+        store.append_and_sync(vec![entry(0)]).await.unwrap();
         // A directory in the place of the vote's temporary file makes the write fail.
         std::fs::create_dir(directory.path().join("vote.new")).unwrap();
         assert!(store.save_vote(StoredVote { term: 2, ..vote() }).await.is_err());
         std::fs::remove_dir(directory.path().join("vote.new")).unwrap();
-        assert!(append(&store, vec![entry(1)]).await.is_err());
+        assert!(store.append_and_sync(vec![entry(1)]).await.is_err());
         assert!(store.save_vote(vote()).await.is_err());
         assert_eq!(store.vote(), Some(vote()));
     }

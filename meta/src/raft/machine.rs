@@ -1,18 +1,16 @@
 //! The catalog as openraft's state machine, and the state that it publishes to the rest of the member.
 
-#![expect(clippy::result_large_err, reason = "the error type is openraft's")]
-
+use std::io::{self, Result};
 use std::sync::Arc;
 use std::time::Duration;
 
+use futures::{Stream, TryStreamExt};
 use meridian_proto::catalog::{CatalogObjectKey, NodeRole};
 use meridian_proto::release::Release;
 use meridian_proto::{CatalogVersion, StartNonce};
-use openraft::storage::RaftStateMachine;
-use openraft::{
-    AnyError, BasicNode, Entry as RaftEntry, EntryPayload, LogId, OptionalSend, RaftSnapshotBuilder, Snapshot,
-    SnapshotMeta, StorageError, StorageIOError, StoredMembership,
-};
+use openraft::storage::{EntryResponder, RaftStateMachine};
+use openraft::type_config::alias::{SnapshotMetaOf, SnapshotOf, StoredMembershipOf};
+use openraft::{EntryPayload, OptionalSend, RaftSnapshotBuilder, Snapshot, SnapshotMeta, StoredMembership};
 use parking_lot::RwLock;
 use prost::Message;
 use tokio::sync::watch;
@@ -20,14 +18,15 @@ use tracing::{info, warn};
 
 use super::addresses::AddressBook;
 use super::storage::{from_raft_membership, to_raft_membership};
-use super::{ApplyResult, TypeConfig, to_entry_id, to_raft_id};
+use super::{ApplyResult, RaftEntry, RaftLogId, TypeConfig, to_entry_id, to_raft_id};
 use crate::catalog::{Catalog, CatalogHistory, CommandProposal, LeaderNonce, ProposalResult};
 use crate::log::{EntryId, MemberConfig, RaftSnapshot, SnapshotStore};
 
 /// Pause between two attempts to save a snapshot on a full disk.
 const WAIT_FOR_SPACE: Duration = Duration::from_secs(1);
 
-type Result<T> = std::result::Result<T, StorageError<u64>>;
+/// A Raft snapshot in openraft's form.
+pub(super) type SnapshotWithMeta = SnapshotOf<TypeConfig, Arc<RaftSnapshot>>;
 
 /// The position up to which this member has applied entries.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -98,12 +97,11 @@ impl CatalogStateMachine {
 
     /// Saves a snapshot. Waits while the disk is full; the log is kept meanwhile.
     async fn save(&self, snapshot: &Arc<RaftSnapshot>) -> Result<()> {
-        let failed = |error: AnyError| StorageError::from(StorageIOError::write_snapshot(None, error));
         let mut is_waiting = false;
         loop {
             let (snapshots, content) = (self.snapshots.clone(), Arc::clone(snapshot));
             let saved = tokio::task::spawn_blocking(move || snapshots.save(&content)).await;
-            match saved.map_err(|error| failed(AnyError::new(&error)))? {
+            match saved.map_err(io::Error::other)? {
                 Ok(()) => return Ok(()),
                 Err(error) if error.is_disk_full() => {
                     if !std::mem::replace(&mut is_waiting, true) {
@@ -111,7 +109,7 @@ impl CatalogStateMachine {
                     }
                     tokio::time::sleep(WAIT_FOR_SPACE).await;
                 }
-                Err(error) => return Err(failed(AnyError::new(&error))),
+                Err(error) => return Err(io::Error::other(error)),
             }
         }
     }
@@ -141,11 +139,11 @@ impl AppliedState {
         AppliedPosition { applied: self.applied.map_or(0, |id| id.index), version: self.catalog.version() }
     }
 
-    fn membership(&self) -> StoredMembership<u64, BasicNode> {
+    fn membership(&self) -> StoredMembershipOf<TypeConfig> {
         StoredMembership::new(self.members_set_by.map(to_raft_id), to_raft_membership(self.members.clone()))
     }
 
-    fn apply(&mut self, entry: RaftEntry<TypeConfig>, book: &AddressBook) -> Result<ApplyResult> {
+    fn apply(&mut self, entry: RaftEntry, book: &AddressBook) -> Result<ApplyResult> {
         let id = to_entry_id(&entry.log_id);
         let answer = match entry.payload {
             EntryPayload::Blank => None,
@@ -159,8 +157,7 @@ impl AppliedState {
                 let Some(proposal) = CommandProposal::decode(&command.0).filter(is_known) else {
                     // The proposer checked this command. A member that does not know it is older than the leader. If
                     // it skipped the entry, its catalog would differ from the others.
-                    let what = AnyError::error("the entry holds a command that this version does not know");
-                    return Err(StorageIOError::apply(entry.log_id, what).into());
+                    return Err(io::Error::other("the entry holds a command that this version does not know"));
                 };
                 let leader = StartNonce(LeaderNonce::decode(command.0.as_slice()).unwrap_or_default().mark);
                 Some(self.apply_proposal(id.index, proposal, leader, book))
@@ -205,20 +202,19 @@ fn learn_all(catalog: &Catalog, book: &AddressBook) {
     }
 }
 
-/// A Raft snapshot in openraft's form.
-pub(super) fn to_snapshot(snapshot: Arc<RaftSnapshot>) -> Snapshot<TypeConfig> {
-    let last = snapshot.last.unwrap_or_default();
+pub(super) fn to_snapshot(snapshot: Arc<RaftSnapshot>) -> SnapshotWithMeta {
     let membership = to_raft_membership(snapshot.members.clone());
     let meta = SnapshotMeta {
         last_log_id: snapshot.last.map(to_raft_id),
         last_membership: StoredMembership::new(snapshot.members_set_by.map(to_raft_id), membership),
-        snapshot_id: format!("{}-{}-{}", last.term, last.node, last.index),
     };
-    Snapshot { meta, snapshot: Box::new(snapshot) }
+    Snapshot { meta, snapshot }
 }
 
 impl RaftSnapshotBuilder<TypeConfig> for CatalogStateMachine {
-    async fn build_snapshot(&mut self) -> Result<Snapshot<TypeConfig>> {
+    type SnapshotData = Arc<RaftSnapshot>;
+
+    async fn build_snapshot(&mut self) -> Result<SnapshotWithMeta> {
         let snapshot = Arc::new(self.published.read(AppliedState::snapshot));
         self.save(&snapshot).await?;
         info!(task = "Raft snapshot", version = %snapshot.catalog.version(), "saved a Raft snapshot");
@@ -227,20 +223,28 @@ impl RaftSnapshotBuilder<TypeConfig> for CatalogStateMachine {
 }
 
 impl RaftStateMachine<TypeConfig> for CatalogStateMachine {
+    type SnapshotData = Arc<RaftSnapshot>;
     type SnapshotBuilder = Self;
 
-    async fn applied_state(&mut self) -> Result<(Option<LogId<u64>>, StoredMembership<u64, BasicNode>)> {
+    async fn applied_state(&mut self) -> Result<(Option<RaftLogId>, StoredMembershipOf<TypeConfig>)> {
         Ok(self.published.read(|state| (state.applied.map(to_raft_id), state.membership())))
     }
 
-    async fn apply<I>(&mut self, entries: I) -> Result<Vec<ApplyResult>>
+    async fn apply<S>(&mut self, entries: S) -> Result<()>
     where
-        I: IntoIterator<Item = RaftEntry<TypeConfig>> + OptionalSend,
-        I::IntoIter: OptionalSend,
+        S: Stream<Item = Result<EntryResponder<TypeConfig>>> + Unpin + OptionalSend,
     {
-        let book = self.book.clone();
-        let entries: Vec<_> = entries.into_iter().collect();
-        self.published.change(|state| entries.into_iter().map(|entry| state.apply(entry, &book)).collect())
+        let (entries, responders): (Vec<_>, Vec<_>) = entries.try_collect().await?;
+        let results: Result<Vec<_>> =
+            self.published.change(|state| entries.into_iter().map(|entry| state.apply(entry, &self.book)).collect());
+
+        // The answers follow the publication, so that a proposer finds its entry applied.
+        for (result, responder) in results?.into_iter().zip(responders) {
+            if let Some(responder) = responder {
+                responder.send(result);
+            }
+        }
+        Ok(())
     }
 
     async fn get_snapshot_builder(&mut self) -> Self {
@@ -250,15 +254,7 @@ impl RaftStateMachine<TypeConfig> for CatalogStateMachine {
         Self { published: Arc::new(published), ..self.clone() }
     }
 
-    async fn begin_receiving_snapshot(&mut self) -> Result<Box<Arc<RaftSnapshot>>> {
-        Ok(Box::default())
-    }
-
-    async fn install_snapshot(
-        &mut self,
-        _: &SnapshotMeta<u64, BasicNode>,
-        snapshot: Box<Arc<RaftSnapshot>>,
-    ) -> Result<()> {
+    async fn install_snapshot(&mut self, _: &SnapshotMetaOf<TypeConfig>, snapshot: Arc<RaftSnapshot>) -> Result<()> {
         self.save(&snapshot).await?;
         learn_all(&snapshot.catalog, &self.book);
         let state = AppliedState::from_snapshot(&snapshot);
@@ -268,7 +264,7 @@ impl RaftStateMachine<TypeConfig> for CatalogStateMachine {
         Ok(())
     }
 
-    async fn get_current_snapshot(&mut self) -> Result<Option<Snapshot<TypeConfig>>> {
+    async fn get_current_snapshot(&mut self) -> Result<Option<SnapshotWithMeta>> {
         Ok(self.snapshots.saved().map(to_snapshot))
     }
 }

@@ -4,14 +4,13 @@ use std::sync::Arc;
 
 use meridian_proto::start::KnownStart;
 use meridian_proto::{Incarnation, Rejection, StartNonce, wire};
-use openraft::Raft;
-use openraft::raft::{AppendEntriesRequest, AppendEntriesResponse, SnapshotResponse, VoteRequest, VoteResponse};
+use openraft::raft::{AppendEntriesRequest, AppendError, AppendResult, SnapshotResponse, VoteRequest, VoteResponse};
 use parking_lot::Mutex;
 use prost::Message;
 
 use super::machine::to_snapshot;
 use super::storage::{from_raft_entry, from_raft_vote, to_raft_entry, to_raft_vote};
-use super::{TypeConfig, to_entry_id, to_raft_id};
+use super::{Raft, RaftLogId, RaftVote, TypeConfig, to_entry_id, to_raft_id};
 use crate::log::{EntryId, RaftSnapshot, SnapshotDecoder, StoredVote, decode_entry, encode_entry};
 
 /// Values of `RaftRequest.kind`.
@@ -202,26 +201,28 @@ struct SnapshotAnswer {
     vote: Option<BallotMessage>,
 }
 
-type Id = openraft::LogId<u64>;
-type Ballot = openraft::Vote<u64>;
-
-fn id_message(id: &Id) -> IdMessage {
+fn id_message(id: &RaftLogId) -> IdMessage {
     let EntryId { term, node, index } = to_entry_id(id);
     IdMessage { term, node, index }
 }
 
-fn raft_id(message: &IdMessage) -> Id {
+fn raft_id(message: &IdMessage) -> RaftLogId {
     to_raft_id(EntryId { term: message.term, node: message.node, index: message.index })
 }
 
-fn ballot_message(vote: &Ballot) -> BallotMessage {
+fn ballot_message(vote: &RaftVote) -> BallotMessage {
     let StoredVote { term, node, committed } = from_raft_vote(vote);
     BallotMessage { term, node, committed }
 }
 
-fn ballot(message: Option<BallotMessage>) -> Option<Ballot> {
+fn ballot(message: Option<BallotMessage>) -> Option<RaftVote> {
     let BallotMessage { term, node, committed } = message?;
     Some(to_raft_vote(StoredVote { term, node, committed }))
+}
+
+/// Only an elected leader sends entries and snapshots. Raft relies on that without checking it.
+fn leader_ballot(message: Option<BallotMessage>) -> Option<RaftVote> {
+    ballot(message).filter(|vote| vote.committed)
 }
 
 pub(super) fn encode_append(envelope: EnvelopeMessage, request: AppendEntriesRequest<TypeConfig>) -> Vec<u8> {
@@ -235,18 +236,26 @@ pub(super) fn encode_append(envelope: EnvelopeMessage, request: AppendEntriesReq
     .encode_to_vec()
 }
 
-pub(super) fn decode_append_answer(body: &[u8]) -> Option<AppendEntriesResponse<u64>> {
+/// The answer to an append of the entries after `previous` and up to `last`. `None` also if it fits no such append.
+pub(super) fn decode_append_answer(
+    body: &[u8],
+    previous: Option<RaftLogId>,
+    last: Option<RaftLogId>,
+) -> Option<AppendResult<TypeConfig>> {
     let answer = AppendAnswer::decode(body).ok()?;
-    Some(match answer.outcome() {
-        AppendOutcome::Success => AppendEntriesResponse::Success,
-        AppendOutcome::Partial => AppendEntriesResponse::PartialSuccess(answer.matched.as_ref().map(raft_id)),
-        AppendOutcome::Conflict => AppendEntriesResponse::Conflict,
-        AppendOutcome::HigherVote => AppendEntriesResponse::HigherVote(ballot(answer.vote)?),
-        AppendOutcome::Unspecified => return None,
-    })
+    match answer.outcome() {
+        AppendOutcome::Success => Some(Ok(last)),
+        AppendOutcome::Partial => {
+            let matched = answer.matched.as_ref().map(raft_id);
+            (previous..=last).contains(&matched).then_some(Ok(matched))
+        }
+        AppendOutcome::Conflict => Some(Err(AppendError::Conflict { log_id: previous?, hint: None })),
+        AppendOutcome::HigherVote => Some(Err(AppendError::HigherVote(ballot(answer.vote)?))),
+        AppendOutcome::Unspecified => None,
+    }
 }
 
-pub(super) fn encode_vote(envelope: EnvelopeMessage, request: &VoteRequest<u64>, is_invited: bool) -> Vec<u8> {
+pub(super) fn encode_vote(envelope: EnvelopeMessage, request: &VoteRequest<TypeConfig>, is_invited: bool) -> Vec<u8> {
     VoteMessage {
         is_invited,
         envelope: Some(envelope),
@@ -283,18 +292,18 @@ pub(super) fn decode_slice(body: &[u8]) -> Result<SliceMessage, Rejection> {
     SliceMessage::decode(body).or_else(|_| malformed())
 }
 
-pub(super) fn decode_vote_answer(body: &[u8]) -> Option<VoteResponse<u64>> {
+pub(super) fn decode_vote_answer(body: &[u8]) -> Option<VoteResponse<TypeConfig>> {
     let answer = VoteAnswer::decode(body).ok()?;
     let last = answer.last.as_ref().map(raft_id);
     Some(VoteResponse { vote: ballot(answer.vote)?, vote_granted: answer.granted, last_log_id: last })
 }
 
 /// The message for a part of a snapshot. Only the last part gets an answer with a body.
-pub(super) fn encode_snapshot(envelope: EnvelopeMessage, vote: &Ballot, piece: Vec<u8>) -> Vec<u8> {
+pub(super) fn encode_snapshot(envelope: EnvelopeMessage, vote: &RaftVote, piece: Vec<u8>) -> Vec<u8> {
     SnapshotMessage { envelope: Some(envelope), vote: Some(ballot_message(vote)), whole: None, piece }.encode_to_vec()
 }
 
-pub(super) fn decode_snapshot_answer(body: &[u8]) -> Option<SnapshotResponse<u64>> {
+pub(super) fn decode_snapshot_answer(body: &[u8]) -> Option<SnapshotResponse<TypeConfig>> {
     let answer = SnapshotAnswer::decode(body).ok()?;
     Some(SnapshotResponse::new(ballot(answer.vote)?))
 }
@@ -312,7 +321,7 @@ pub(super) struct DispatchResult {
 
 /// Passes a message to Raft.
 pub(super) async fn dispatch(
-    raft: &Raft<TypeConfig>,
+    raft: &Raft,
     arriving: &IncomingSnapshot,
     kind: u32,
     body: &[u8],
@@ -352,10 +361,10 @@ pub(super) fn envelope_of(body: &[u8]) -> Result<EnvelopeMessage, Rejection> {
     }
 }
 
-async fn handle_append(raft: &Raft<TypeConfig>, body: &[u8]) -> Result<DispatchResult, Rejection> {
+async fn handle_append(raft: &Raft, body: &[u8]) -> Result<DispatchResult, Rejection> {
     let Ok(message) = AppendMessage::decode(body) else { return malformed() };
     let entries: Option<Vec<_>> = message.entries.iter().map(|bytes| decode_entry(bytes).map(to_raft_entry)).collect();
-    let (Some(vote), Some(entries)) = (ballot(message.vote), entries) else { return malformed() };
+    let (Some(vote), Some(entries)) = (leader_ballot(message.vote), entries) else { return malformed() };
     let request = AppendEntriesRequest {
         vote,
         prev_log_id: message.previous.as_ref().map(raft_id),
@@ -363,38 +372,28 @@ async fn handle_append(raft: &Raft<TypeConfig>, body: &[u8]) -> Result<DispatchR
         leader_commit: message.committed.as_ref().map(raft_id),
     };
     let response = raft.append_entries(request).await.map_err(stopped)?;
-    let heard_leader = !matches!(response, AppendEntriesResponse::HigherVote(_));
-    let (outcome, matched, vote) = match response {
-        AppendEntriesResponse::Success => (AppendOutcome::Success, None, None),
-        AppendEntriesResponse::PartialSuccess(matched) => (AppendOutcome::Partial, matched, None),
-        AppendEntriesResponse::Conflict => (AppendOutcome::Conflict, None, None),
-        AppendEntriesResponse::HigherVote(vote) => (AppendOutcome::HigherVote, None, Some(vote)),
+    let (outcome, higher) = match response {
+        Ok(_) => (AppendOutcome::Success, None),
+        Err(AppendError::Conflict { .. }) => (AppendOutcome::Conflict, None),
+        Err(AppendError::HigherVote(vote)) => (AppendOutcome::HigherVote, Some(vote)),
     };
-    let answer = AppendAnswer {
-        outcome: outcome.into(),
-        matched: matched.as_ref().map(id_message),
-        vote: vote.as_ref().map(ballot_message),
-    };
+    let answer = AppendAnswer { outcome: outcome.into(), matched: None, vote: higher.as_ref().map(ballot_message) };
     Ok(DispatchResult {
         body: answer.encode_to_vec(),
         sender: sender(message.envelope),
-        heard_leader,
+        heard_leader: higher.is_none(),
         ..Default::default()
     })
 }
 
-async fn handle_vote(raft: &Raft<TypeConfig>, body: &[u8]) -> Result<DispatchResult, Rejection> {
+async fn handle_vote(raft: &Raft, body: &[u8]) -> Result<DispatchResult, Rejection> {
     let Ok(message) = VoteMessage::decode(body) else { return malformed() };
     let Some(vote) = ballot(message.vote) else { return malformed() };
     if message.is_invited {
-        // A voter rejects all candidates while it hears its leader. It leaves that leader by entering the candidate's
-        // term with a vote for nobody, since no node has the id 0. Raft allows any member to raise its term.
-        let nobody = Ballot::new(vote.leader_id.term, 0);
-        let empty = AppendEntriesRequest { vote: nobody, prev_log_id: None, entries: Vec::new(), leader_commit: None };
-        raft.append_entries(empty).await.map_err(stopped)?;
+        leave_leader(raft, vote.leader_id.term).await?;
     }
     let last_log_id = message.last.as_ref().map(raft_id);
-    let response = raft.vote(VoteRequest { vote, last_log_id }).await.map_err(stopped)?;
+    let response = raft.vote(VoteRequest::new(vote, last_log_id)).await.map_err(stopped)?;
     let is_lagging = message.is_invited && response.last_log_id > last_log_id;
     let answer = VoteAnswer {
         vote: Some(ballot_message(&response.vote)),
@@ -409,17 +408,29 @@ async fn handle_vote(raft: &Raft<TypeConfig>, body: &[u8]) -> Result<DispatchRes
     })
 }
 
-async fn handle_snapshot(
-    raft: &Raft<TypeConfig>,
-    arriving: &IncomingSnapshot,
-    body: &[u8],
-) -> Result<DispatchResult, Rejection> {
+/// A voter rejects all candidates while it hears its leader. It leaves that leader by entering `term` with a vote for
+/// nobody, since no node has the id 0. Raft allows any member to raise its term.
+async fn leave_leader(raft: &Raft, term: u64) -> Result<(), Rejection> {
+    let current = raft.with_raft_state(|state| *state.vote_ref()).await.map_err(stopped)?;
+    // The term must rise however long this member's log is, so that it can stand in place of a lagging candidate.
+    let longest = to_raft_id(EntryId { term: u64::MAX, node: u64::MAX, index: u64::MAX });
+    let nobody = RaftVote::new(term, 0);
+    let request = VoteRequest { vote: nobody, last_log_id: Some(longest), leadership_transfer_from: Some(current) };
+    raft.vote(request).await.map(drop).map_err(stopped)
+}
+
+async fn handle_snapshot(raft: &Raft, arriving: &IncomingSnapshot, body: &[u8]) -> Result<DispatchResult, Rejection> {
     let Ok(mut message) = SnapshotMessage::decode(body) else { return malformed() };
-    let Some(vote) = ballot(message.vote.take()) else { return malformed() };
+    let Some(vote) = leader_ballot(message.vote.take()) else { return malformed() };
     let sender = sender(message.envelope.take());
     let Some(snapshot) = arriving.add(message).await? else {
         return Ok(DispatchResult { sender, ..Default::default() });
     };
+    // Raft would panic on a snapshot from after its sender's term.
+    if snapshot.last.is_some_and(|last| to_raft_id(last).leader_id > vote.leader_id) {
+        return malformed();
+    }
+
     let response = raft.install_full_snapshot(vote, to_snapshot(Arc::new(snapshot))).await.map_err(stopped)?;
     let answer = SnapshotAnswer { vote: Some(ballot_message(&response.vote)) };
     Ok(DispatchResult {

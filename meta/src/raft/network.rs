@@ -10,8 +10,7 @@ use meridian_cluster::channel::CATALOG_BYTES_MAX;
 use meridian_proto::start::ProcessStart;
 use meridian_proto::wire::meta_client::MetaClient as WireClient;
 use meridian_proto::{ClusterId, NodeId, Rejection, WIRE_VERSION, wire};
-use openraft::AnyError;
-use openraft::error::Unreachable;
+use openraft::errors::Unreachable;
 use parking_lot::Mutex;
 use prost::Message;
 use tokio::sync::watch;
@@ -22,6 +21,7 @@ use super::addresses::AddressBook;
 use super::machine::PublishedState;
 use super::messages::{self, EnvelopeMessage, SliceMessage};
 use super::slices::SlicePacer;
+use super::{RaftIntervals, TypeConfig};
 
 /// Longest wait for an answer within a transfer. The last answer comes when the entries or the snapshot are saved.
 const TRANSFER_TIMEOUT: Duration = Duration::from_secs(60);
@@ -64,7 +64,7 @@ pub(super) struct RaftTransport {
     pub(super) cluster: ClusterId,
     pub(super) channels: ChannelPool,
     pub(super) book: AddressBook,
-    pub(super) heartbeat: Duration,
+    pub(super) intervals: RaftIntervals,
     /// The number of the next message that is sent in slices.
     pub(super) next_transfer: Arc<AtomicU64>,
     /// The start and the address of this process.
@@ -105,8 +105,12 @@ impl RaftPeer {
         self.network.book.get(self.node).unwrap_or_else(|| self.address.clone())
     }
 
+    pub(super) fn intervals(&self) -> RaftIntervals {
+        self.network.intervals
+    }
+
     pub(super) fn pacer(&self) -> SlicePacer {
-        SlicePacer::new(self.network.heartbeat)
+        SlicePacer::new(self.intervals().heartbeat)
     }
 
     /// Whether the last leader has invited this member to stand for the term.
@@ -193,9 +197,9 @@ impl RaftPeer {
 
     /// Sends nothing while this leader pauses. Followers take every message for a sign that the leader works.
     /// Stopping only the heartbeats is not enough, since Raft repeats entries that were not answered.
-    pub(super) fn check_awake(&self) -> Result<(), Unreachable> {
+    pub(super) fn check_awake(&self) -> Result<(), Unreachable<TypeConfig>> {
         if self.network.is_paused.load(Ordering::Acquire) {
-            return Err(Unreachable::new(&AnyError::error("this leader is stepping down")));
+            return Err(Unreachable::from_string("this leader is stepping down"));
         }
         Ok(())
     }

@@ -1,5 +1,6 @@
-//! Stands in for the pre-vote that this version of openraft lacks. A voter that nobody reaches would raise its term
-//! again and again, and depose a working leader as soon as it is reached. Holding back an election is always safe.
+//! Stands in for openraft's pre-vote, whose message members of earlier releases lack. A voter that nobody reaches would
+//! raise its term again and again, and depose a working leader as soon as it is reached. Holding back an election is
+//! always safe.
 
 use futures::StreamExt;
 use futures::stream::FuturesUnordered;

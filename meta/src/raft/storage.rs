@@ -2,21 +2,17 @@
 
 use std::collections::BTreeMap;
 use std::fmt::Debug;
+use std::io::Result;
 use std::ops::RangeBounds;
 
-use openraft::storage::{LogFlushed, RaftLogStorage};
-use openraft::{
-    BasicNode, Entry as RaftEntry, EntryPayload, LogId, LogState, Membership, OptionalSend, RaftLogReader,
-    StorageError, StorageIOError, Vote as RaftVote,
-};
+use openraft::storage::{IOFlushed, RaftLogStorage};
+use openraft::{BasicNode, EntryPayload, LogState, Membership, OptionalSend, RaftLogReader};
 
-use super::{CommandBytes, TypeConfig, to_entry_id, to_raft_id};
+use super::{CommandBytes, RaftEntry, RaftLogId, RaftVote, TypeConfig, to_entry_id, to_raft_id};
 use crate::log::{LogStore, MemberConfig, MetaLogEntry, RaftPayload, StoredVote};
 
 /// Most bytes of entries in one message, unless it has only one. A new leader sends an unfinished message again.
 const MESSAGE_BYTES_MAX: usize = 1 << 20;
-
-type Result<T> = std::result::Result<T, StorageError<u64>>;
 
 #[derive(Clone)]
 pub(super) struct RaftStorage(pub(super) LogStore);
@@ -25,12 +21,16 @@ impl RaftLogReader<TypeConfig> for RaftStorage {
     async fn try_get_log_entries<RB: RangeBounds<u64> + Clone + Debug + OptionalSend>(
         &mut self,
         range: RB,
-    ) -> Result<Vec<RaftEntry<TypeConfig>>> {
+    ) -> Result<Vec<RaftEntry>> {
         Ok(self.0.entries(range, usize::MAX).into_iter().map(to_raft_entry).collect())
     }
 
-    async fn limited_get_log_entries(&mut self, start: u64, end: u64) -> Result<Vec<RaftEntry<TypeConfig>>> {
+    async fn limited_get_log_entries(&mut self, start: u64, end: u64) -> Result<Vec<RaftEntry>> {
         Ok(self.0.entries(start..end, MESSAGE_BYTES_MAX).into_iter().map(to_raft_entry).collect())
+    }
+
+    async fn read_vote(&mut self) -> Result<Option<RaftVote>> {
+        Ok(self.0.vote().map(to_raft_vote))
     }
 }
 
@@ -46,57 +46,53 @@ impl RaftLogStorage<TypeConfig> for RaftStorage {
         self.clone()
     }
 
-    async fn save_vote(&mut self, vote: &RaftVote<u64>) -> Result<()> {
-        let saved = self.0.save_vote(from_raft_vote(vote)).await;
-        saved.map_err(|error| StorageIOError::write_vote(&error).into())
+    async fn save_vote(&mut self, vote: &RaftVote) -> Result<()> {
+        self.0.save_vote(from_raft_vote(vote)).await
     }
 
-    async fn read_vote(&mut self) -> Result<Option<RaftVote<u64>>> {
-        Ok(self.0.vote().map(to_raft_vote))
-    }
-
-    async fn append<I>(&mut self, entries: I, callback: LogFlushed<TypeConfig>) -> Result<()>
+    /// Raft waits for the sync. So a member whose disk stalls or is full neither leads nor queues up entries. Raft also
+    /// takes a saved vote as proof that all earlier entries are durable, and our log lets a vote pass waiting entries.
+    async fn append<I>(&mut self, entries: I, callback: IOFlushed<TypeConfig>) -> Result<()>
     where
-        I: IntoIterator<Item = RaftEntry<TypeConfig>> + OptionalSend,
+        I: IntoIterator<Item = RaftEntry> + OptionalSend,
         I::IntoIter: OptionalSend,
     {
         let entries = entries.into_iter().map(from_raft_entry).collect();
-        self.0.append(entries, Box::new(|result| callback.log_io_completed(result)));
+        self.0.append_and_sync(entries).await?;
+        callback.io_completed(Ok(()));
         Ok(())
     }
 
-    async fn truncate(&mut self, log_id: LogId<u64>) -> Result<()> {
-        let truncated = self.0.truncate(log_id.index).await;
-        truncated.map_err(|error| StorageIOError::write_logs(&error).into())
+    async fn truncate_after(&mut self, last_kept: Option<RaftLogId>) -> Result<()> {
+        self.0.truncate(last_kept.map_or(0, |last| last.index + 1)).await
     }
 
-    async fn purge(&mut self, log_id: LogId<u64>) -> Result<()> {
-        let purged = self.0.purge(to_entry_id(&log_id)).await;
-        purged.map_err(|error| StorageIOError::write_logs(&error).into())
+    async fn purge(&mut self, log_id: RaftLogId) -> Result<()> {
+        self.0.purge(to_entry_id(&log_id)).await
     }
 }
 
-pub(super) fn to_raft_vote(vote: StoredVote) -> RaftVote<u64> {
+pub(super) fn to_raft_vote(vote: StoredVote) -> RaftVote {
     match vote.committed {
         true => RaftVote::new_committed(vote.term, vote.node),
         false => RaftVote::new(vote.term, vote.node),
     }
 }
 
-pub(super) fn from_raft_vote(vote: &RaftVote<u64>) -> StoredVote {
+pub(super) fn from_raft_vote(vote: &RaftVote) -> StoredVote {
     StoredVote { term: vote.leader_id.term, node: vote.leader_id.node_id, committed: vote.committed }
 }
 
-pub(super) fn to_raft_entry(entry: MetaLogEntry) -> RaftEntry<TypeConfig> {
+pub(super) fn to_raft_entry(entry: MetaLogEntry) -> RaftEntry {
     let payload = match entry.payload {
         RaftPayload::Blank => EntryPayload::Blank,
         RaftPayload::Command(bytes) => EntryPayload::Normal(CommandBytes(bytes)),
         RaftPayload::Members(members) => EntryPayload::Membership(to_raft_membership(members)),
     };
-    RaftEntry { log_id: to_raft_id(entry.id), payload }
+    openraft::Entry { log_id: to_raft_id(entry.id), payload }
 }
 
-pub(super) fn from_raft_entry(entry: RaftEntry<TypeConfig>) -> MetaLogEntry {
+pub(super) fn from_raft_entry(entry: RaftEntry) -> MetaLogEntry {
     let payload = match entry.payload {
         EntryPayload::Blank => RaftPayload::Blank,
         EntryPayload::Normal(CommandBytes(bytes)) => RaftPayload::Command(bytes),
@@ -106,8 +102,9 @@ pub(super) fn from_raft_entry(entry: RaftEntry<TypeConfig>) -> MetaLogEntry {
 }
 
 pub(super) fn to_raft_membership(members: MemberConfig) -> Membership<u64, BasicNode> {
-    let nodes = members.addresses.into_iter().map(|(node, address)| (node, BasicNode::new(address)));
-    Membership::new(members.voters, nodes.collect::<BTreeMap<_, _>>())
+    let mut nodes: BTreeMap<_, _> = members.voters.iter().flatten().map(|node| (*node, BasicNode::default())).collect();
+    nodes.extend(members.addresses.into_iter().map(|(node, address)| (node, BasicNode::new(address))));
+    Membership::new(members.voters, nodes).expect("every voter has a node")
 }
 
 pub(super) fn from_raft_membership(membership: &Membership<u64, BasicNode>) -> MemberConfig {

@@ -1,5 +1,6 @@
-//! Hands the leadership to another voter (R42). This version of openraft cannot, so the leader invites its successor to
-//! an ordinary election. Only the voters' wait for their old leader is cut short; logs are compared as always.
+//! Hands the leadership to another voter (R42). Members of earlier releases lack openraft's message for that, so the
+//! leader invites its successor to an ordinary election. Only the voters' wait for their old leader is cut short; logs
+//! are compared as always.
 
 use std::cmp::Reverse;
 use std::sync::atomic::Ordering;
@@ -7,6 +8,7 @@ use std::time::Duration;
 
 use meridian_proto::catalog::NodeState;
 use meridian_proto::{NodeId, Rejection};
+use openraft::async_runtime::WatchReceiver;
 use tokio::time::{sleep, timeout};
 use tracing::{debug, info};
 
@@ -63,7 +65,8 @@ impl RaftGroup {
             }
             // However slowly this voter syncs its vote, no second one is invited: the later would depose the earlier.
             let mut metrics = self.0.raft.metrics();
-            let elected = metrics.wait_for(|metrics| metrics.current_leader.is_some_and(|node| node != self.node().0));
+            let elected =
+                metrics.wait_until(|metrics| metrics.current_leader.is_some_and(|node| node != self.node().0));
             return elected.await.ok()?.current_leader;
         }
         None
@@ -80,7 +83,7 @@ impl RaftGroup {
             return Ok(());
         }
         self.0.network.invited_term.store(term + 1, Ordering::Release);
-        self.0.raft.trigger().elect().await.map_err(|error| Rejection::Unavailable(error.to_string()))
+        self.0.raft.trigger().elect(false).await.map_err(|error| Rejection::Unavailable(error.to_string()))
     }
 
     /// Stands in place of a voter that was invited for `term` with a shorter log, unless that term gets a leader or

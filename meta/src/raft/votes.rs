@@ -5,6 +5,7 @@ use std::collections::BTreeSet;
 
 use meridian_proto::NodeId;
 use openraft::ServerState;
+use openraft::async_runtime::WatchReceiver;
 
 use super::{Leadership, RaftFailure, RaftGroup, messages};
 
@@ -35,7 +36,7 @@ impl RaftGroup {
                 && effective.membership().get_joint_config().len() == 1;
             Some(LeaderClaim {
                 leadership: Leadership { term: vote.leader_id.term, leader: NodeId(vote.leader_id.node_id) },
-                commit_index: state.committed.map_or(0, |committed| committed.index),
+                commit_index: state.local_committed().map_or(0, |committed| committed.index),
                 voters: is_settled.then(|| effective.voter_ids().collect()),
             })
         });
@@ -59,6 +60,6 @@ impl RaftGroup {
     /// The voters by this member's log.
     #[must_use]
     pub fn voters(&self) -> Vec<NodeId> {
-        self.0.raft.metrics().borrow().membership_config.membership().voter_ids().map(NodeId).collect()
+        self.0.raft.metrics().borrow_watched().membership_config.membership().voter_ids().map(NodeId).collect()
     }
 }
