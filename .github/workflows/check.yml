@@ -15,7 +15,7 @@ jobs:
     timeout-minutes: 150
     container:
       # Debian 12 has PostgreSQL 15. The second suite mounts small disks and makes network namespaces.
-      image: rust:1.95-bookworm
+      image: rust:1.100-bookworm
       options: --privileged --init --volume /dev:/dev
     env:
       CARGO_TARGET_DIR: /var/cache/meridian/target
@@ -23,7 +23,7 @@ jobs:
       - uses: actions/checkout@v4
       - uses: actions/setup-node@v4
         with:
-          node-version: 20
+          node-version: 26
       - uses: mamba-org/setup-micromamba@v2
         with:
           init-shell: none

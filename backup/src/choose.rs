@@ -180,8 +180,7 @@ impl AvailableBackups {
     /// The error for a time after all backups and steps.
     pub(crate) fn too_early_for(&self, point: &RecoveryTarget, time: TimeUs) -> Rejection {
         let is_meant = |backup: &&Backup| point.backup.as_ref().is_none_or(|name| backup.is_called(name));
-        let newest =
-            self.backups.iter().map(|(_, backup)| backup).rfind(is_meant).map(describe_backup).unwrap_or_default();
+        let newest = self.backups.iter().map(|(_, backup)| backup).rfind(is_meant).map_or_default(describe_backup);
         let hint = format!("The newest is {newest}. A cluster that still runs can take one now.");
         with_hint(SNAPSHOT_TOO_OLD, format!("no backup reaches up to {}", format_time(time)), hint)
     }

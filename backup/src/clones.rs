@@ -75,7 +75,7 @@ pub fn archive_hold(view: &CatalogView) -> Option<Rejection> {
 }
 
 pub(crate) fn hold_error(view: &CatalogView) -> Rejection {
-    let id = view.jobs().find(|job| job.is_backup_policy()).map(|policy| policy.id.to_string()).unwrap_or_default();
+    let id = view.jobs().find(|job| job.is_backup_policy()).map_or_default(|policy| policy.id.to_string());
     let message = format!(
         "another timeline of this cluster has continued the archive, so this cluster counts as a copy, and its backup \
          policy is paused; if it is meant to archive, run SELECT alter_job({id}, scheduled => true)"

@@ -69,7 +69,7 @@ pub(crate) fn note_unlisted(head: StepName, parent: Option<StepName>) -> MetaCom
 
 /// The value of a setting that names a step, or none, for as long as another setting has the value `key`.
 pub(crate) fn note_for(key: &str, step: Option<StepName>) -> String {
-    format!("{key} {}", step.map(|step| step.to_string()).unwrap_or_default())
+    format!("{key} {}", step.map_or_default(|step| step.to_string()))
 }
 
 /// The text of the step in a value of [`note_for`], unless the setting `key_name` has changed since.

@@ -23,7 +23,7 @@ pub(crate) struct Promotions(Vec<Promotion>);
 
 impl Promotions {
     pub fn of_view(view: &CatalogView) -> Self {
-        view.setting(PROMOTIONS).map(Self::parse).unwrap_or_default()
+        view.setting(PROMOTIONS).map_or_default(Self::parse)
     }
 
     pub fn of_catalog(catalog: &[CatalogObject]) -> Self {

@@ -301,7 +301,7 @@ impl<'a> RunningBackup<'a> {
     ) -> Result<BTreeMap<u64, (ChunkImage, i64)>, Rejection> {
         let store = &self.writer.store;
         let contents = read_confirmed(store, base, || store.contents(base)).await?;
-        let mut chunk_backups = contents.map(|contents| contents.images).unwrap_or_default();
+        let mut chunk_backups = contents.map_or_default(|contents| contents.images);
         chunk_backups.retain(|chunk_backup| lost.contains(&chunk_backup.chunk));
         let objects: Vec<&StoredObject> = chunk_backups.iter().flat_map(objects_of).collect();
         let inventory = self.writer.store.inventory_of(self.writer.cluster, &objects).await?;
@@ -343,7 +343,7 @@ impl<'a> RunningBackup<'a> {
             bytes_sent: objects().filter(|object| object.number == number).map(|object| object.bytes).sum(),
             contents: Some(stored.clone()),
             timeline: None,
-            step: step.map(|step| step.to_string()).unwrap_or_default(),
+            step: step.map_or_default(|step| step.to_string()),
             stale,
             cluster_version: if version >= ClusterVersion::THIRD { version.0 } else { 0 },
             has_access_rules: cut.view.objects().any(|object| object.view_options().is_some())

@@ -1,7 +1,7 @@
 //! Runs the TSBS query set on the table that `ingest` has loaded, over the PostgreSQL protocol. Measures the median and
 //! p95.
 
-use rand::{Rng, SeedableRng};
+use rand::{RngExt, SeedableRng};
 use rand_chacha::ChaCha8Rng;
 
 use crate::error::BenchError;

@@ -4,7 +4,7 @@
 
 use std::fmt::Write as _;
 
-use rand::{Rng, SeedableRng};
+use rand::{RngExt, SeedableRng};
 use rand_chacha::ChaCha8Rng;
 
 /// Seconds between two rows of a host.

@@ -71,7 +71,7 @@ impl BudgetReservation {
     fn grow(&mut self, bytes: usize) -> Result<()> {
         let most = BYTES_MAX.load(Ordering::Relaxed);
         let add = |live: usize| live.checked_add(bytes).filter(|live| *live <= most);
-        match LIVE_BYTES.fetch_update(Ordering::Relaxed, Ordering::Relaxed, add) {
+        match LIVE_BYTES.try_update(Ordering::Relaxed, Ordering::Relaxed, add) {
             Ok(_) => {
                 self.0 += bytes;
                 Ok(())

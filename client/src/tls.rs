@@ -27,6 +27,7 @@ pub(crate) fn connector(options: &Options) -> Result<TlsConnector, BoxError> {
     if roots.is_empty() {
         return Err("no certificate is trusted: set `root_certificates` to the authority's PEM".into());
     }
+    #[expect(deprecated, reason = "the provider with post-quantum keys brings a second library of cryptography")]
     let builder = ClientConfig::builder_with_provider(Arc::new(rustls::crypto::ring::default_provider()))
         .with_safe_default_protocol_versions()?
         .with_root_certificates(roots);

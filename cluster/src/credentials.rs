@@ -146,6 +146,7 @@ fn load(files: &CertificateFiles) -> Result<TlsContext, String> {
     let (roots, chain, key) = (read_roots(&files.authority)?, read_chain(&files.certificate)?, read_key(&files.key)?);
     let subject =
         CertificateSubject::of(&chain[0]).ok_or_else(|| unusable(&files.certificate, "it has no common name"))?;
+    #[expect(deprecated, reason = "the provider with post-quantum keys brings a second library of cryptography")]
     let provider = Arc::new(rustls::crypto::ring::default_provider());
     let verifier = read_authority(&files.authority)?.build().map_err(|error| unusable(&files.authority, error))?;
     // Other nodes would reject the certificate too, but the reason would only be in their logs.
@@ -182,6 +183,7 @@ pub fn revocations_of(authority: &Path) -> PathBuf {
 
 /// Reads the certificates of an authority and its revocation lists.
 pub fn read_authority(path: &Path) -> Result<ClientCertVerifierBuilder, String> {
+    #[expect(deprecated, reason = "the provider with post-quantum keys brings a second library of cryptography")]
     let provider = Arc::new(rustls::crypto::ring::default_provider());
     let (builder, path) =
         (WebPkiClientVerifier::builder_with_provider(read_roots(path)?, provider), revocations_of(path));

@@ -231,6 +231,8 @@ async fn receive(
 
 #[cfg(test)]
 mod tests {
+    use std::assert_matches;
+
     use super::*;
 
     #[test]
@@ -247,7 +249,7 @@ mod tests {
 
         inboxes.end(Some(&Status::unavailable("the node has stopped")));
         for (_, inbox) in &mut scans {
-            assert!(matches!(inbox.try_recv(), Ok(Ok(Body::End(_)))));
+            assert_matches!(inbox.try_recv(), Ok(Ok(Body::End(_))));
         }
     }
 }

@@ -532,6 +532,7 @@ fn panic_message(panic: &(dyn Any + Send)) -> &str {
 
 #[cfg(test)]
 mod tests {
+    use std::assert_matches;
     use std::cell::Cell;
     use std::rc::Rc;
 
@@ -564,7 +565,7 @@ mod tests {
         assert_eq!(handle.call(ShardLane::Scan, |count| async move { Ok(count.get()) }).await, Ok(500));
         stop(&handle).await;
         let rejected = handle.call(ShardLane::Write, |_| async { Ok(()) }).await;
-        assert!(matches!(rejected, Err(Rejection::Unavailable(_))), "{rejected:?}");
+        assert_matches!(rejected, Err(Rejection::Unavailable(_)));
     }
 
     #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -591,7 +592,7 @@ mod tests {
         assert_eq!(sqlstate, "XX000");
         assert!(message.contains("planted"), "{message}");
         let write = handle.call(ShardLane::Write, |_| async { if true { panic!("planted") } else { Ok(()) } }).await;
-        assert!(matches!(write, Err(Rejection::OutcomeUnknown(_))), "{write:?}");
+        assert_matches!(write, Err(Rejection::OutcomeUnknown(_)));
         assert_eq!(handle.call(ShardLane::Write, |count| async move { Ok(count.get()) }).await, Ok(0));
         stop(&handle).await;
     }
@@ -627,7 +628,7 @@ mod tests {
             waiting.push(handle.submit(ShardLane::Write, wait_for(&released)).await.unwrap());
         }
         let rejected = handle.call(ShardLane::Write, |_| async { Ok(()) }).await;
-        assert!(matches!(rejected, Err(Rejection::Overloaded(_))), "{rejected:?}");
+        assert_matches!(rejected, Err(Rejection::Overloaded(_)));
         drop(release);
         for answer in waiting {
             answer.await.unwrap();

@@ -220,6 +220,8 @@ pub(crate) fn io_error(action: &'static str, path: &Path) -> impl FnOnce(io::Err
 
 #[cfg(test)]
 mod tests {
+    use std::assert_matches;
+
     use super::*;
 
     const CLUSTER: ClusterId = ClusterId(0x0123_4567_89ab_cdef_0011_2233_4455_6677);
@@ -238,7 +240,7 @@ mod tests {
     fn a_data_directory_is_locked_by_one_process() {
         let directory = tempfile::tempdir().unwrap();
         let held = DataDirectory::lock(directory.path()).unwrap();
-        assert!(matches!(DataDirectory::lock(directory.path()), Err(IdentityError::InUse(_))));
+        assert_matches!(DataDirectory::lock(directory.path()), Err(IdentityError::InUse(_)));
         drop(held);
         assert!(DataDirectory::lock(directory.path()).is_ok());
     }
@@ -281,7 +283,7 @@ mod tests {
             assert!(matches!(held.read(), Err(IdentityError::Damaged { .. })), "bit {bit}");
         }
         fs::write(&path, &bytes[..20]).unwrap();
-        assert!(matches!(held.read(), Err(IdentityError::Damaged { .. })));
+        assert_matches!(held.read(), Err(IdentityError::Damaged { .. }));
     }
 
     #[test]
@@ -291,6 +293,6 @@ mod tests {
         assert_eq!(held.read().unwrap(), None);
         assert_eq!(read(&directory.path().join("not there")).unwrap(), None);
         fs::create_dir(directory.path().join("shard-0")).unwrap();
-        assert!(matches!(held.read(), Err(IdentityError::Missing(_))));
+        assert_matches!(held.read(), Err(IdentityError::Missing(_)));
     }
 }

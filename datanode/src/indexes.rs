@@ -53,7 +53,7 @@ fn changes(view: &CatalogView, older: &CatalogView) -> BTreeMap<TableId, Indexed
         if now.zip(before).is_some_and(|(now, before)| Arc::ptr_eq(now, before)) {
             return None;
         }
-        let [now, before] = [now, before].map(|table| table.map(|table| indexes_of(table)).unwrap_or_default());
+        let [now, before] = [now, before].map(|table| table.map_or_default(|table| indexes_of(table)));
         (now != before).then_some((id, now))
     };
     let dropped = older.tables().filter(|table| view.table(table.id).is_none());
@@ -67,7 +67,7 @@ fn indexes_of(table: &Table) -> IndexedColumns {
     columns.sort_unstable();
     columns.dedup();
     let key = table.primary_key().filter(|_| table.hypertable().is_none());
-    IndexedColumns { key: key.map(|key| key.columns.clone()).unwrap_or_default(), columns, series: series_of(table) }
+    IndexedColumns { key: key.map_or_default(|key| key.columns.clone()), columns, series: series_of(table) }
 }
 
 fn series_of(table: &Table) -> Option<SeriesColumns> {

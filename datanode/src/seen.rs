@@ -62,7 +62,7 @@ impl SeenFile {
 
 /// The newest record of a directory; the default for a new directory, and for one of a release without this file.
 pub fn read(directory: &Path) -> Result<SeenCatalog, IdentityError> {
-    Ok(newest(&directory.join(SEEN_FILE))?.map(|(_, seen)| seen).unwrap_or_default())
+    Ok(newest(&directory.join(SEEN_FILE))?.map_or_default(|(_, seen)| seen))
 }
 
 /// The newest record with the number of its block; `None` without a file.
@@ -95,6 +95,8 @@ fn decode(block: &[u8]) -> Option<SeenCatalog> {
 
 #[cfg(test)]
 mod tests {
+    use std::assert_matches;
+
     use super::*;
 
     fn seen(version: u64) -> SeenCatalog {
@@ -116,6 +118,6 @@ mod tests {
         tear(0);
         assert_eq!(read(directory).unwrap(), seen(4));
         tear(1);
-        assert!(matches!(read(directory), Err(IdentityError::Damaged { path: named, .. }) if named == path));
+        assert_matches!(read(directory), Err(IdentityError::Damaged { path: named, .. }) if named == path);
     }
 }

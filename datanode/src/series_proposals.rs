@@ -62,7 +62,7 @@ pub async fn propose_for_ever(cluster: &Cluster, roles: &ReplicaRoles) {
             let known = undecided
                 .remove(&table.id)
                 .filter(|(known, _)| known.schema == table.schema && known.constraints == table.constraints);
-            (table.id, (Arc::clone(table), known.map(|(_, attempts)| attempts).unwrap_or_default()))
+            (table.id, (Arc::clone(table), known.map_or_default(|(_, attempts)| attempts)))
         };
         undecided = view.tables().filter(|table| is_undecided(table)).map(attempt_of).collect();
         for shard in roles.shards() {

@@ -75,7 +75,7 @@ impl DataServiceState {
 
     pub(crate) async fn find_objects(&self, request: wire::FindObjectsRequest) -> Result<(), Rejection> {
         check_wire_version(request.wire_version)?;
-        let name = self.cluster.catalog.current().node(self.node).map(|node| node.name.clone()).unwrap_or_default();
+        let name = self.cluster.catalog.current().node(self.node).map_or_default(|node| node.name.clone());
         let misconfigured = |what: &str| Rejection::Catalog {
             sqlstate: OBJECT_NOT_IN_PREREQUISITE_STATE.to_owned(),
             message: format!("data node {name} {what}"),

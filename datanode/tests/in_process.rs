@@ -3,6 +3,7 @@
 
 mod support;
 
+use std::assert_matches;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -227,7 +228,7 @@ async fn bad_requests_are_rejected_by_name() {
     assert!(matches!(rejection, Rejection::Snapshot { .. }), "{rejection}");
     // R21: a write whose locks are lost is rejected, unless the log has it already.
     let locked = wire::WriteRequest { has_locks: true, ..good.clone() };
-    assert!(matches!(rejected(locked.clone()).await, Rejection::Aborted(_)));
+    assert_matches!(rejected(locked.clone()).await, Rejection::Aborted(_));
     assert_eq!(lab.write(good).await.unwrap().commit, lab.write(locked).await.unwrap().commit);
     assert_eq!(lab.rows(&table, &[chunk]).await, expected(0..10, "a"));
     lab.stop().await;
@@ -368,7 +369,7 @@ async fn seals_block_writes_and_need_an_empty_chunk() {
 
     let before = lab.chunk(id).epoch;
     let request = lab.write_request(id, 2, &batch(&table, 0..1, "a")).await;
-    assert!(matches!(lab.write(request).await.unwrap_err(), Rejection::Unavailable(_)));
+    assert_matches!(lab.write(request).await.unwrap_err(), Rejection::Unavailable(_));
     assert_eq!(seal().await, SealState::Sealed, "twice is as good as once");
     lab.propose(MetaCommand::ReopenChunk { chunk: id, epoch: before }).await;
     let request = lab.write_request(id, 2, &batch(&table, 0..1, "a")).await;
@@ -437,7 +438,7 @@ async fn retries_at_a_new_primary_do_not_block_each_other() {
         let repeated = wire::WriteRequest { chunk: Some(lab.reference(id)), ..change };
         assert_eq!(lab.write(repeated.clone()).await.unwrap().row_count, 1);
         let new = lab.write(wire::WriteRequest { piece: 1, ..repeated }).await;
-        assert!(matches!(new, Err(Rejection::Aborted(_))), "{new:?}");
+        assert_matches!(new, Err(Rejection::Aborted(_)));
     }
     lab.stop().await;
 }

@@ -213,7 +213,7 @@ impl StreamKernel {
             return Some((edges, Self::Running(Box::new(RunningAggregate::new(aggregate)))));
         }
 
-        let call = plain_call(function, input);
+        let call = plain_call(function);
         if let Some(ranking) = call.and_then(Ranking::of) {
             return Some((FrameEdges::up_to(0), Self::Ranking(ranking)));
         }

@@ -6,13 +6,12 @@ use std::sync::Arc;
 
 use arrow::array::{ArrayRef, UInt64Array};
 use arrow::compute::{SortColumn, take};
-use arrow::datatypes::Schema;
 use datafusion::common::utils::evaluate_partition_ranges;
 use datafusion::common::{Result, ScalarValue};
 use datafusion::physical_expr::expressions::Literal;
 use datafusion::physical_expr::window::StandardWindowExpr;
 use datafusion::physical_plan::WindowExpr;
-use datafusion::physical_plan::windows::{WindowUDFExpr, create_udwf_window_expr};
+use datafusion::physical_plan::windows::WindowUDFExpr;
 
 use crate::functions::is_known_window;
 
@@ -32,13 +31,11 @@ enum RankingKind {
     DenseRank,
 }
 
-/// The call of a built-in window function that is not reversed, and respects NULL. These two flags are private, so the
-/// call is built again without them, and the two are compared as strings.
-pub(crate) fn plain_call<'a>(function: &'a dyn WindowExpr, input: &Schema) -> Option<&'a WindowUDFExpr> {
+/// The call of a built-in window function that is not reversed, and respects NULL.
+pub(crate) fn plain_call(function: &dyn WindowExpr) -> Option<&WindowUDFExpr> {
     let standard = function.as_any().downcast_ref::<StandardWindowExpr>()?;
     let call = standard.get_standard_func_expr().as_any().downcast_ref::<WindowUDFExpr>()?;
-    let rebuilt = create_udwf_window_expr(call.fun(), call.args(), input, function.name().to_owned(), false).ok()?;
-    (is_known_window(call.fun()) && format!("{rebuilt:?}") == format!("{call:?}")).then_some(call)
+    (is_known_window(call.fun()) && !call.is_reversed() && !call.ignore_nulls()).then_some(call)
 }
 
 impl Ranking {

@@ -1,13 +1,12 @@
 //! Computes a window's aggregate for many rows at once: first the rows of every frame, and then one vector of results.
 
 use std::ops::Range;
-use std::sync::Arc;
 
 use arrow::array::{ArrayRef, RecordBatch};
 use arrow::datatypes::{DataType, Schema};
 use datafusion::common::Result;
 use datafusion::physical_expr::aggregate::AggregateFunctionExpr;
-use datafusion::physical_expr::window::{PlainAggregateWindowExpr, SlidingAggregateWindowExpr};
+use datafusion::physical_expr::window::{AggregateWindowExpr, PlainAggregateWindowExpr, SlidingAggregateWindowExpr};
 use datafusion::physical_plan::WindowExpr;
 use meridian_hyperfunctions::FramedAggregate;
 
@@ -57,22 +56,16 @@ pub(crate) fn plain_aggregate(function: &dyn WindowExpr) -> Option<&AggregateFun
     (is_known_aggregate(aggregate.fun()) || is_moving_aggregate(aggregate.fun())).then_some(aggregate)
 }
 
-/// The same for any aggregate. The filter is private, so the function is built again without one, and the two are
-/// compared as strings.
+/// The same for any aggregate.
 pub(crate) fn unfiltered_aggregate(function: &dyn WindowExpr) -> Option<&AggregateFunctionExpr> {
-    let aggregate = aggregate_of(function)?;
-    if !aggregate.order_bys().is_empty() {
+    let any = function.as_any();
+    let plain = any.downcast_ref::<PlainAggregateWindowExpr>().and_then(AggregateWindowExpr::filter_expr);
+    let sliding = any.downcast_ref::<SlidingAggregateWindowExpr>().and_then(AggregateWindowExpr::filter_expr);
+    if plain.or(sliding).is_some() {
         return None;
     }
 
-    let call = Arc::new(aggregate.clone());
-    let (keys, order, frame) = (function.partition_by(), function.order_by(), Arc::clone(function.get_window_frame()));
-    let rebuilt = if frame.is_ever_expanding() {
-        format!("{:?}", PlainAggregateWindowExpr::new(call, keys, order, frame, None))
-    } else {
-        format!("{:?}", SlidingAggregateWindowExpr::new(call, keys, order, frame, None))
-    };
-    (rebuilt == format!("{function:?}")).then_some(aggregate)
+    aggregate_of(function).filter(|aggregate| aggregate.order_bys().is_empty())
 }
 
 pub(crate) fn aggregate_of(function: &dyn WindowExpr) -> Option<&AggregateFunctionExpr> {

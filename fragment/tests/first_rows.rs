@@ -1,6 +1,7 @@
 //! Compares first rows with the result of a plain loop: for various keys and orders, in one or several parts, after
 //! encoding, and with little memory.
 
+use std::assert_matches;
 use std::cmp::Ordering;
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -308,7 +309,7 @@ fn without_memory_a_part_lets_go_early_and_the_whole_says_so() {
         50_000
     );
     let whole = run_in(&first_rows(Whole, &["host"], &latest), &batches, runtime());
-    assert!(matches!(whole.unwrap_err().find_root(), DataFusionError::ResourcesExhausted(_)));
+    assert_matches!(whole.unwrap_err().find_root(), DataFusionError::ResourcesExhausted(_));
     // With few keys, little memory suffices for any number of rows.
     let few = run_in(&first_rows(Whole, &["host"], &latest), &numbered(300_000, 100), runtime()).unwrap();
     assert_eq!(few.iter().map(RecordBatch::num_rows).sum::<usize>(), 100);

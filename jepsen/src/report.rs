@@ -166,7 +166,7 @@ impl Display for RunReport {
 
 /// One row for each run. The runs have the same workloads.
 pub fn table(reports: &[RunReport]) -> String {
-    let gaps = reports.first().map(RunReport::gap_columns).unwrap_or_default();
+    let gaps = reports.first().map_or_default(RunReport::gap_columns);
     let columns = format!("nemesis | verdict | faults | acknowledged | failed | unknown | lost | doubled | {gaps}");
     format!("{}\n{}", header(&columns), reports.iter().map(RunReport::table_row).collect::<String>())
 }

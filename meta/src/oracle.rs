@@ -321,7 +321,7 @@ impl Runner {
 #[cfg(test)]
 mod tests {
     use meridian_proto::NodeId;
-    use rand::{Rng, SeedableRng};
+    use rand::{RngExt, SeedableRng};
     use rand_chacha::ChaCha8Rng;
 
     use super::*;

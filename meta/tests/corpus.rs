@@ -16,7 +16,7 @@ use meridian_proto::schema::Column;
 use meridian_proto::start::ProcessStart;
 use meridian_proto::{ColumnId, Incarnation, NodeId, Slot, SqlType, TableId, TimeUs, wire};
 use prost::Message;
-use rand::{Rng, SeedableRng};
+use rand::{RngExt, SeedableRng};
 use rand_chacha::ChaCha8Rng;
 
 fn column(name: &str, sql_type: SqlType) -> Column {

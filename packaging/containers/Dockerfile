@@ -1,5 +1,5 @@
 # From the root of the repository: docker build --file packaging/containers/Dockerfile --tag meridian .
-FROM rust:1.95-bookworm AS build
+FROM rust:1.100-bookworm AS build
 WORKDIR /source
 COPY . .
 RUN cargo build --locked --profile dist --bin meridian && strip -o /meridian target/dist/meridian

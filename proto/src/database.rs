@@ -94,7 +94,7 @@ impl Database {
 
     #[must_use]
     pub fn locale(&self) -> Locale {
-        self.collation.as_ref().map(|collation| collation.locale().clone()).unwrap_or_default()
+        self.collation.as_ref().map_or_default(|collation| collation.locale().clone())
     }
 
     pub fn change(&mut self, change: &DatabaseChange) {

@@ -26,7 +26,7 @@ pub fn label_hash(name: &str, value: &str) -> u32 {
 /// The labels of a jsonb in its stored form; `None` unless it is an object without nesting and escapes.
 #[must_use]
 pub fn labels_of(document: &str) -> Option<Vec<JsonLabel<'_>>> {
-    let mut rest = document.strip_prefix('{')?.strip_suffix('}').filter(|members| !members.contains('\\'))?;
+    let mut rest = document.strip_circumfix('{', '}').filter(|members| !members.contains('\\'))?;
     let mut labels = Vec::new();
     while !rest.is_empty() {
         let (name, after) = rest.strip_prefix('"')?.split_once('"')?;

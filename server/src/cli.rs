@@ -186,7 +186,7 @@ mod tests {
     fn every_command_has_an_example() {
         fn check(command: &clap::Command, path: &str) {
             let path = format!("{path} {}", command.get_name());
-            let help = command.get_after_help().map(ToString::to_string).unwrap_or_default();
+            let help = command.get_after_help().map_or_default(ToString::to_string);
             assert!(help.contains("Example"), "{path} has no example");
             command.get_subcommands().for_each(|verb| check(verb, &path));
         }

@@ -326,7 +326,7 @@ impl Node {
     /// The end of a message for a new node whose `--join` leads to no cluster so far.
     fn init_advice(&self) -> String {
         let advice = |first: &String| format!("; if there is no cluster yet, run {}", self.init_command(first));
-        self.config.join.first().map(advice).unwrap_or_default()
+        self.config.join.first().map_or_default(advice)
     }
 
     /// The command that creates a cluster on the node at `address`, in backticks.

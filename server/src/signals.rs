@@ -52,5 +52,5 @@ impl StopSignals {
 fn stops_at_hangup() -> bool {
     // SAFETY: ignoring a signal installs no handler, and the former one is not called.
     let before = unsafe { nix::sys::signal::signal(SIGHUP, SigHandler::SigIgn) };
-    before != Ok(SigHandler::SigIgn) && std::fs::File::open("/dev/tty").is_ok()
+    !matches!(before, Ok(SigHandler::SigIgn)) && std::fs::File::open("/dev/tty").is_ok()
 }

@@ -490,7 +490,7 @@ fn bound_statements_run_without_their_syntax() {
 fn writes_are_planned_by_pure_functions() {
     let map = std::fs::read_to_string(root().join("planner/write/src/lib.rs")).unwrap();
     let (planning, _) = map.split_once("pub mod rules;").unwrap();
-    let modules = planning.lines().filter_map(|line| line.strip_prefix("pub mod ")?.strip_suffix(';')).chain(["rules"]);
+    let modules = planning.lines().filter_map(|line| line.strip_circumfix("pub mod ", ';')).chain(["rules"]);
     let files: Vec<String> = modules.map(|module| format!("planner/write/src/{module}.rs")).collect();
 
     check_all(|path, source| {

@@ -225,6 +225,6 @@ fn matches_name(pattern: &str, name: &str) -> bool {
         return false;
     }
     let (middle, tail) = rest.rsplit_once('*').unwrap_or(("", rest));
-    let name = name.strip_prefix(head).and_then(|name| name.strip_suffix(tail));
+    let name = name.strip_circumfix(head, tail);
     name.and_then(|name| middle.split('*').try_fold(name, |name, part| Some(name.split_once(part)?.1))).is_some()
 }

@@ -163,6 +163,7 @@ impl StoreLocation {
 
     fn build_client(&self, bucket: &str, options: &S3Options, credentials: &S3Credentials) -> Result<AmazonS3, String> {
         // The call fails if the process has a provider already.
+        #[expect(deprecated, reason = "the provider with post-quantum keys brings a second library of cryptography")]
         let _ = rustls::crypto::ring::default_provider().install_default();
         let is_plain = options.endpoint.as_ref().is_some_and(|endpoint| endpoint.starts_with("http://"));
         let needs_tls = !is_plain || matches!(credentials, S3Credentials::WebIdentity { .. });

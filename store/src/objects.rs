@@ -112,7 +112,7 @@ impl ObjectUpload {
             try_join(written, hash(self.digest.as_mut(), plain)).await?;
         }
         self.parts = None;
-        let sha256 = self.digest.take().map(|digest| digest.finish().as_ref().to_vec()).unwrap_or_default();
+        let sha256 = self.digest.take().map_or_default(|digest| digest.finish().as_ref().to_vec());
         Ok(StoredObject { sha256, ..self.object.clone() })
     }
 

@@ -174,6 +174,6 @@ pub(crate) fn explain(error: &(dyn Error + 'static)) -> String {
     if let Some(object_store::Error::NotFound { .. }) = error.downcast_ref() {
         return "it does not exist".to_owned();
     }
-    let (text, cause) = (error.to_string(), causes(error).last().map(ToString::to_string).unwrap_or_default());
+    let (text, cause) = (error.to_string(), causes(error).last().map_or_default(ToString::to_string));
     if text.contains(&cause) { text } else { format!("{text}: {cause}") }
 }

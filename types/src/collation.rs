@@ -108,6 +108,8 @@ impl Collation {
 
 #[cfg(test)]
 mod tests {
+    use std::assert_matches;
+
     use super::*;
 
     #[test]
@@ -128,7 +130,7 @@ mod tests {
         check(Locale::of_icu(""), Some("und"));
         check(Locale::of_icu("sv_SE"), Some("sv-SE"));
         check(Locale::of_icu("de@collation=phonebook;colNumeric=yes"), Some("de-u-co-phonebk-kn"));
-        assert!(matches!(Locale::of_libc("xx_YY").order(), Err(LocaleError::Unknown(_))));
-        assert!(matches!(Locale::of_icu("en-u-kr-grek").order(), Err(LocaleError::Unsupported(_))));
+        assert_matches!(Locale::of_libc("xx_YY").order(), Err(LocaleError::Unknown(_)));
+        assert_matches!(Locale::of_icu("en-u-kr-grek").order(), Err(LocaleError::Unsupported(_)));
     }
 }

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use arrow::array::{ArrayRef, Float64Array, RecordBatch, StringArray, TimestampMicrosecondArray};
 use meridian_proto::schema::{Column, TableSchema};
 use meridian_proto::{ColumnId, SchemaVersion, SqlType};
-use rand::{Rng, SeedableRng};
+use rand::{RngExt, SeedableRng};
 use rand_chacha::ChaCha8Rng;
 
 use crate::tsbs::{HostRows, METRICS, STEP_SECONDS, TAGS, TsbsWorkload};

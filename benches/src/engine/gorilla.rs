@@ -141,7 +141,7 @@ pub fn decode_deltas(bytes: &[u8], rows: usize) -> Vec<i64> {
 
 #[cfg(test)]
 mod tests {
-    use rand::{Rng, SeedableRng};
+    use rand::{RngExt, SeedableRng};
     use rand_chacha::ChaCha8Rng;
 
     use super::*;

@@ -146,7 +146,7 @@ pub(crate) struct FloatSums {
     /// Whether a value of each group was NaN or infinite. It ends with the last such group.
     has_special: Vec<bool>,
     is_average: bool,
-    /// A bound of the numbers of the groups that have got values.
+    /// The number of groups that `inner` holds.
     group_count: usize,
 }
 
@@ -165,11 +165,13 @@ impl FloatSums {
         }
 
         let first_rows = groups.iter().take_while(|group| **group == groups[0]).count();
+        let first_count = self.group_count.max(groups[0] + 1);
+
         let mut rest = &floats.values()[first_rows..];
         let mut run_groups = Vec::new();
         let mut counts = Vec::new();
         let mut sums = Vec::new();
-        let mut least_new = self.group_count.max(groups[0] + 1);
+        let mut least_new = first_count;
         for run in groups[first_rows..].chunk_by(|group, next| group == next) {
             if run[0] < least_new {
                 return Ok(false);
@@ -183,7 +185,9 @@ impl FloatSums {
             sums.push(values.iter().sum::<f64>());
         }
 
-        self.inner.update_batch(&[column.slice(0, first_rows)], &groups[..first_rows], None, group_count)?;
+        // A call that announces groups without rows would make DataFusion track NULLs for all later rows.
+        self.inner.update_batch(&[column.slice(0, first_rows)], &groups[..first_rows], None, first_count)?;
+
         let states: [ArrayRef; 2] = [Arc::new(UInt64Array::from(counts)), Arc::new(Float64Array::from(sums))];
         self.inner.merge_batch(if self.is_average { &states[..] } else { &states[1..] }, &run_groups, group_count)?;
         Ok(true)
@@ -191,7 +195,7 @@ impl FloatSums {
 
     /// The sum is the last of the columns.
     fn note_specials(&mut self, columns: &[ArrayRef], groups: &[usize], filter: Option<&BooleanArray>) {
-        for row in columns.last().map(find_specials).unwrap_or_default() {
+        for row in columns.last().map_or_default(find_specials) {
             if filter.is_none_or(|filter| filter.is_valid(row) && filter.value(row)) {
                 self.has_special.resize(self.has_special.len().max(groups[row] + 1), false);
                 self.has_special[groups[row]] = true;

@@ -337,7 +337,7 @@ pub(super) fn is_counted(values: &ArrayRef, filter: Option<&BooleanArray>, row: 
 #[cfg(test)]
 mod tests {
     use rand_chacha::ChaCha8Rng;
-    use rand_chacha::rand_core::{RngCore, SeedableRng};
+    use rand_chacha::rand_core::{Rng, SeedableRng};
 
     use super::*;
 

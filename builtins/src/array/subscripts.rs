@@ -46,7 +46,11 @@ pub(super) fn slices(lists: &ListArray, bounds: &[ArrayRef]) -> Result<ArrayRef>
 
         wanted.clear();
         wanted.extend(
-            columns.chunks_exact(2).map(|pair| ArrayDimension::between(pair[0].value(row), pair[1].value(row))),
+            columns
+                .as_chunks::<2>()
+                .0
+                .iter()
+                .map(|pair| ArrayDimension::between(pair[0].value(row), pair[1].value(row))),
         );
         push_slice(&mut builder, &ArrayLayout::of_row(lists, row), &mut wanted)?;
     }

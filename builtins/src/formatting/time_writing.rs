@@ -110,7 +110,7 @@ impl BrokenDownTime {
         }
         Ok(match self.name(field) {
             Some(name) => name,
-            None => self.number(field).map(|number| with_ordinal(number, field.ordinal)).unwrap_or_default(),
+            None => self.number(field).map_or_default(|number| with_ordinal(number, field.ordinal)),
         })
     }
 
@@ -140,7 +140,7 @@ impl BrokenDownTime {
             }
             TemplatePart::DayName => filled(DAYS[self.weekday()], NAME_WIDTH),
             TemplatePart::ShortDayName => in_letters(&DAYS[self.weekday()][..SHORT_LETTERS], field.letters),
-            TemplatePart::RomanMonth => self.roman_month().map(|month| filled(month, ROMAN_WIDTH)).unwrap_or_default(),
+            TemplatePart::RomanMonth => self.roman_month().map_or_default(|month| filled(month, ROMAN_WIDTH)),
             TemplatePart::ZoneName => match &self.offset {
                 Some(offset) if field.letters == LetterCase::Lower => offset.name.to_ascii_lowercase(),
                 Some(offset) => offset.name.clone(),

@@ -71,7 +71,7 @@ fn objects(columns: &[ArrayRef]) -> Result<ArrayRef> {
     let mut made = BudgetedStringBuilder::with_rows(columns[0].len());
     let mut object = Object::default();
     for row in 0..columns[0].len() {
-        for (place, pair) in values.chunks_exact(2).enumerate() {
+        for (place, pair) in values.as_chunks::<2>().0.iter().enumerate() {
             if pair[0].is_null(row) {
                 return Err(function_error(
                     INVALID_PARAMETER_VALUE,
@@ -135,7 +135,7 @@ fn of_pairs(columns: &[ArrayRef]) -> Result<ArrayRef> {
     let lists = columns[0].as_list::<i32>();
     each_object(columns, |row, object| {
         let texts = keys_and_values(lists, row)?;
-        for pair in texts.chunks_exact(2) {
+        for pair in texts.as_chunks::<2>().0 {
             object.insert(pair[0].ok_or_else(null_key)?, string_of(pair[1]));
         }
         Ok(())

@@ -136,7 +136,7 @@ fn element(text: &str, index: i64) -> Option<&str> {
     if !text.starts_with(['[', '{']) {
         return matches!(index, 0 | -1).then_some(text);
     }
-    let inside = text.strip_prefix('[')?.strip_suffix(']')?;
+    let inside = text.strip_circumfix('[', ']')?;
     let index = if index < 0 { i64::try_from(split_top_level(inside).count()).ok()? + index } else { index };
     split_top_level(inside).nth(usize::try_from(index).ok()?)
 }
@@ -156,7 +156,7 @@ fn types(columns: &[ArrayRef]) -> Result<ArrayRef> {
 fn lengths(columns: &[ArrayRef]) -> Result<ArrayRef> {
     let one = |text: Option<&str>| -> Result<Option<i32>> {
         let Some(text) = text else { return Ok(None) };
-        match text.strip_prefix('[').and_then(|rest| rest.strip_suffix(']')) {
+        match text.strip_circumfix('[', ']') {
             // A text has at most 2^30 bytes, so the count fits an i32.
             Some(inside) => Ok(Some(split_top_level(inside).count() as i32)),
             None if text.starts_with('{') => {
@@ -184,7 +184,7 @@ fn lists(columns: &[ArrayRef], show: JsonbFormatter, parts: EachPart) -> Result<
 }
 
 fn elements(text: &str, take: &mut dyn FnMut(&str)) -> Result<()> {
-    let inside = text.strip_prefix('[').and_then(|rest| rest.strip_suffix(']'));
+    let inside = text.strip_circumfix('[', ']');
     let Some(inside) = inside else {
         let what = if text.starts_with('{') { "an object" } else { "a scalar" };
         return Err(function_error(INVALID_PARAMETER_VALUE, format!("cannot extract elements from {what}")));

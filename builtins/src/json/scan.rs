@@ -86,7 +86,7 @@ pub(super) fn members(text: &str) -> Option<impl Iterator<Item = (&str, &str)>> 
 
 /// `None` for anything but an array.
 pub(super) fn elements(text: &str) -> Option<impl Iterator<Item = &str>> {
-    Some(split_top_level(text.strip_prefix('[')?.strip_suffix(']')?))
+    Some(split_top_level(text.strip_circumfix('[', ']')?))
 }
 
 /// The position of the comma or bracket that ends the value at `place`.
@@ -177,7 +177,7 @@ pub(super) fn parse_index(step: &str) -> Option<i32> {
 #[cfg(test)]
 pub(super) mod tests {
     use rand_chacha::ChaCha8Rng;
-    use rand_chacha::rand_core::{RngCore, SeedableRng};
+    use rand_chacha::rand_core::{Rng, SeedableRng};
 
     use super::super::value::{JsonTree, find_key};
     use super::*;

@@ -337,7 +337,7 @@ fn of_strings(columns: &[ArrayRef]) -> Result<ArrayRef> {
             _ => return Err(function_error(ARRAY_SUBSCRIPT_ERROR, "mismatched array dimensions")),
         };
         out.push("{")?;
-        for (place, pair) in texts.chunks_exact(2).enumerate() {
+        for (place, pair) in texts.as_chunks::<2>().0.iter().enumerate() {
             let key = pair[0]
                 .ok_or_else(|| function_error(NULL_VALUE_NOT_ALLOWED, "null value not allowed for object key"))?;
             let (comma, value) = (if place == 0 { "" } else { ", " }, pair[1].map(quoted));

@@ -141,7 +141,7 @@ fn multiply(left: u128, right: u128) -> (u128, u128) {
 mod tests {
     use meridian_types::numeric::{self, Decimal, Numeric};
     use rand_chacha::ChaCha8Rng;
-    use rand_chacha::rand_core::{RngCore, SeedableRng};
+    use rand_chacha::rand_core::{Rng, SeedableRng};
 
     use super::*;
     use crate::number::approximations::logarithm;

@@ -269,6 +269,8 @@ fn hex_digest(bytes: &[u8]) -> String {
 
 #[cfg(test)]
 mod tests {
+    use std::assert_matches;
+
     use arrow::array::Int64Array;
     use datafusion::common::DataFusionError;
 
@@ -320,7 +322,7 @@ mod tests {
         assert_eq!(only(repeated(&[string_array(&["ab"]), count(3)])), "ababab");
         assert_eq!(only(repeated(&[string_array(&["ab"]), count(-3)])), "");
         let rejected = repeated(&[string_array(&["ab"]), count(i64::MAX)]);
-        assert!(matches!(rejected, Err(DataFusionError::External(_))), "{rejected:?}");
+        assert_matches!(rejected, Err(DataFusionError::External(_)));
         assert!(padded(&[string_array(&["ab"]), count(2_000_000_000)], Side::Left).is_err());
     }
 

@@ -1,5 +1,6 @@
 //! The answers that a proposer gets when replies of the group are lost.
 
+use std::assert_matches;
 use std::pin::Pin;
 use std::sync::atomic::{AtomicUsize, Ordering};
 
@@ -143,7 +144,7 @@ const LONG: Duration = Duration::from_secs(20);
 #[tokio::test]
 async fn lost_responses_leave_the_outcome_unknown() {
     let (proposed, taken) = propose(SHORT, |_| Treatment::Swallow).await;
-    assert!(matches!(proposed, Err(Rejection::OutcomeUnknown(_))), "{proposed:?}");
+    assert_matches!(proposed, Err(Rejection::OutcomeUnknown(_)));
     assert_eq!(proposed.unwrap_err().sqlstate(), "08007");
     assert_eq!(taken.len(), 1);
 }
@@ -151,7 +152,7 @@ async fn lost_responses_leave_the_outcome_unknown() {
 #[tokio::test]
 async fn a_member_that_does_not_know_leaves_the_outcome_unknown() {
     let (proposed, taken) = propose(SHORT, |_| Treatment::Unknown).await;
-    assert!(matches!(proposed, Err(Rejection::OutcomeUnknown(_))), "{proposed:?}");
+    assert_matches!(proposed, Err(Rejection::OutcomeUnknown(_)));
     assert!(taken.len() > 1, "it is proposed again while there is time");
 }
 
@@ -159,7 +160,7 @@ async fn a_member_that_does_not_know_leaves_the_outcome_unknown() {
 async fn a_sent_proposal_stays_unknown_without_a_leader() {
     let treat = |number| if number == 0 { Treatment::Unknown } else { Treatment::NotLeader };
     let (proposed, _) = propose(SHORT, treat).await;
-    assert!(matches!(proposed, Err(Rejection::OutcomeUnknown(_))), "{proposed:?}");
+    assert_matches!(proposed, Err(Rejection::OutcomeUnknown(_)));
 }
 
 #[tokio::test]
@@ -167,7 +168,7 @@ async fn unaccepted_proposal_is_not_applied() {
     let treats: [Treat; 2] = [|_| Treatment::NotLeader, |_| Treatment::Unavailable];
     for treat in treats {
         let (proposed, taken) = propose(SHORT, treat).await;
-        assert!(matches!(proposed, Err(Rejection::Unavailable(_))), "{proposed:?}");
+        assert_matches!(proposed, Err(Rejection::Unavailable(_)));
         assert_eq!(proposed.unwrap_err().sqlstate(), "57P03");
         assert_eq!(taken, []);
     }
@@ -176,7 +177,7 @@ async fn unaccepted_proposal_is_not_applied() {
     socket.bind(([127, 0, 0, 1], 0).into()).unwrap();
     let client = MetaClient::new(ChannelPool::new(), vec![socket.local_addr().unwrap().to_string()]);
     let proposed = client.propose(MetaCommand::AllocateProducer, Instant::now() + SHORT).await;
-    assert!(matches!(proposed, Err(Rejection::Unavailable(_))), "{proposed:?}");
+    assert_matches!(proposed, Err(Rejection::Unavailable(_)));
 }
 
 #[tokio::test]

@@ -202,6 +202,6 @@ impl CautiousWrites {
 
     /// Whether the next write is to ask first.
     fn take(&self) -> bool {
-        self.remaining.fetch_update(Ordering::Relaxed, Ordering::Relaxed, |count| count.checked_sub(1)).is_ok()
+        self.remaining.try_update(Ordering::Relaxed, Ordering::Relaxed, |count| count.checked_sub(1)).is_ok()
     }
 }

@@ -336,7 +336,7 @@ pub(super) fn deleted_rows(table: &Table, rows: &RecordBatch) -> Result<wire::De
     let time = table.hypertable().and_then(|hypertable| table.schema.position_of(hypertable.time_column));
     let times = time.map(|time| numbers_of_times(rows.column(time))).transpose();
     let times = times.map_err(|error| Rejection::Protocol(error.to_string()))?;
-    let cover = times.as_ref().map(TimeCover::of).unwrap_or_default();
+    let cover = times.as_ref().map_or_default(TimeCover::of);
     let (time_min, time_max) = cover.hull().unzip();
 
     Ok(wire::DeletedRows {

@@ -27,7 +27,7 @@ use meridian_engine::{Disk, SimulatedDisk, SortKey, ValueBound, ZoneValue};
 use meridian_proto::ids::{ChunkId, ClusterId, ColumnId, SchemaVersion, SegmentId, TableId};
 use meridian_proto::schema::{Column, TableSchema};
 use meridian_proto::types::SqlType;
-use rand::{Rng, SeedableRng};
+use rand::{RngExt, SeedableRng};
 use rand_chacha::ChaCha8Rng;
 
 const TAGS: usize = 10;

@@ -182,6 +182,7 @@ pub(crate) fn decode(bytes: &[u8], owner: ManifestOwner, path: &Path) -> Result<
 
 #[cfg(test)]
 mod tests {
+    use std::assert_matches;
     use std::path::PathBuf;
 
     use meridian_proto::ColumnId;
@@ -265,7 +266,7 @@ mod tests {
             store(&disk, &directory, owner(), &manifest()).await.unwrap();
             assert_eq!(load(&disk.crash(), &directory, owner()).await.unwrap(), Some(manifest()));
             let stranger = ManifestOwner { node: NodeId(4), ..owner() };
-            assert!(matches!(load(&disk, &directory, stranger).await, Err(EngineError::Foreign { .. })));
+            assert_matches!(load(&disk, &directory, stranger).await, Err(EngineError::Foreign { .. }));
         });
     }
 

@@ -214,7 +214,7 @@ mod tests {
     use arrow::array::Int64Array;
     use meridian_proto::schema::Column;
     use meridian_proto::{SchemaVersion, SqlType};
-    use rand::{Rng, SeedableRng};
+    use rand::{RngExt, SeedableRng};
     use rand_chacha::ChaCha8Rng;
 
     use super::*;

@@ -100,7 +100,7 @@ impl LeadingRowsBuffer {
         self.held_groups = Vec::new();
         self.held_bytes = 0;
         self.thinned_rows = 0;
-        Ok(self.held.pop().map(FirstRowsOutput::of_batch).unwrap_or_default())
+        Ok(self.held.pop().map_or_default(FirstRowsOutput::of_batch))
     }
 
     fn hold(&mut self, batch: &RecordBatch, rows: Vec<u32>) -> Result<()> {

@@ -266,7 +266,7 @@ mod tests {
     use datafusion::physical_expr::expressions::{cast, col, lit};
     use meridian_hyperfunctions::arithmetic::{int_add, int_multiply, int_subtract};
     use rand_chacha::ChaCha8Rng;
-    use rand_chacha::rand_core::{RngCore, SeedableRng};
+    use rand_chacha::rand_core::{Rng, SeedableRng};
 
     use super::*;
     use crate::join::JoinExprRef;

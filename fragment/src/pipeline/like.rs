@@ -16,7 +16,7 @@ impl SubstringPattern {
     pub fn of(expr: &JoinExprRef) -> Option<Self> {
         let like = expr.downcast_ref::<LikeExpr>().filter(|like| !like.case_insensitive())?;
         let pattern = like.pattern().downcast_ref::<Literal>()?.value().try_as_str()??;
-        let inner = pattern.strip_prefix('%')?.strip_suffix('%').filter(|inner| !inner.contains(['_', '\\']))?;
+        let inner = pattern.strip_circumfix('%', '%').filter(|inner| !inner.contains(['_', '\\']))?;
         let parts: Vec<_> =
             inner.split('%').filter(|part| !part.is_empty()).map(|part| Finder::new(part).into_owned()).collect();
         (!parts.is_empty()).then_some(Self { column: position_of(like.expr())?, parts, is_negated: like.negated() })

@@ -253,7 +253,7 @@ impl GroupsAccumulator for GroupedSummaries {
 mod tests {
     use arrow::array::{Float64Array, StringArray, TimestampMicrosecondArray};
     use rand_chacha::ChaCha8Rng;
-    use rand_chacha::rand_core::{RngCore, SeedableRng};
+    use rand_chacha::rand_core::{Rng, SeedableRng};
 
     use super::*;
 

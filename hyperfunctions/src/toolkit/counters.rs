@@ -185,7 +185,7 @@ fn per_second(amount: f64, first: TimePoint, last: TimePoint) -> Option<f64> {
 #[cfg(test)]
 mod tests {
     use rand_chacha::ChaCha8Rng;
-    use rand_chacha::rand_core::{RngCore, SeedableRng};
+    use rand_chacha::rand_core::{Rng, SeedableRng};
 
     use super::*;
 

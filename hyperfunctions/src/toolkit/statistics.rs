@@ -204,7 +204,7 @@ fn add_up<const N: usize>(left: &[f64], right: &[f64], terms: impl Fn(f64, f64) 
 #[cfg(test)]
 mod tests {
     use rand_chacha::ChaCha8Rng;
-    use rand_chacha::rand_core::{RngCore, SeedableRng};
+    use rand_chacha::rand_core::{Rng, SeedableRng};
 
     use super::*;
 

@@ -4,7 +4,7 @@
 use meridian_cluster::coordinator::{CommitAction, CommitCoordinator};
 use meridian_proto::{ChunkId, Ts};
 use rand::seq::IteratorRandom;
-use rand::{Rng, SeedableRng};
+use rand::{RngExt, SeedableRng};
 use rand_chacha::ChaCha8Rng;
 
 const STEPS: usize = 600;
@@ -210,7 +210,7 @@ impl World {
         let key = self.random.random_range(0..KEYS);
         let member = Member { key, began_at, bound_at, is_confirmed: asks_first };
         let count = self.random.random_range(1..=CHUNKS);
-        let chunks = (0..CHUNKS).choose_multiple(&mut self.random, count);
+        let chunks = (0..CHUNKS).sample(&mut self.random, count);
         if let Some(missing) = chunks.iter().find(|chunk| !self.versions[bound_at].has_chunk(**chunk)) {
             return self.create_chunk(gateway, &member, *missing);
         }

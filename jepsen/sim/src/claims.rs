@@ -5,7 +5,7 @@ use std::time::{Duration, Instant};
 
 use meridian_engine::locks::{LockTable, RequestedLocks, WaitId};
 use meridian_proto::{ChunkId, ProducerId, Sequence, TransactionId};
-use rand::{Rng, SeedableRng};
+use rand::{RngExt, SeedableRng};
 use rand_chacha::ChaCha8Rng;
 
 const CHUNK: ChunkId = ChunkId(1);

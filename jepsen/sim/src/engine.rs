@@ -31,7 +31,7 @@ use meridian_proto::{
     ChunkId, ClusterId, ColumnId, CommandId, Epoch, NodeId, ProducerId, Rejection, SchemaVersion, Sequence, ShardId,
     TableId, TransactionId, Ts,
 };
-use rand::{Rng, SeedableRng};
+use rand::{RngExt, SeedableRng};
 use rand_chacha::ChaCha8Rng;
 
 use crate::ledger::{self, LedgerGroup, LedgerState, RowLedger, ScannedRowNumbers};

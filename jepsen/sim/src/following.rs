@@ -11,7 +11,7 @@ use meridian_cluster::{RowLockMode, RowLocks};
 use meridian_engine::locks::{LockTable, RequestedLocks};
 use meridian_proto::{ChunkId, ProducerId, Sequence, TransactionId, Ts};
 use rand::seq::IndexedRandom;
-use rand::{Rng, SeedableRng};
+use rand::{RngExt, SeedableRng};
 use rand_chacha::ChaCha8Rng;
 
 use self::chunk::{Address, Change, Chunk, Row};

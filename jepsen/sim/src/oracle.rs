@@ -8,7 +8,7 @@ use meridian_meta::oracle::confirmation::LeaderConfirmation;
 use meridian_meta::raft::Leadership;
 use meridian_proto::{NodeId, Ts};
 use rand::seq::IteratorRandom;
-use rand::{Rng, SeedableRng};
+use rand::{RngExt, SeedableRng};
 use rand_chacha::ChaCha8Rng;
 
 const STEPS: usize = 1000;
@@ -410,5 +410,5 @@ impl World {
 /// Two to five of the members.
 fn pick_voters(random: &mut ChaCha8Rng) -> Voters {
     let count = random.random_range(2..=5);
-    (0..MEMBERS).choose_multiple(random, count).into_iter().collect()
+    (0..MEMBERS).sample(random, count).into_iter().collect()
 }

@@ -15,7 +15,7 @@ use meridian_cluster::rounds::{
 use meridian_engine::pace::executor::{TaskQueue, now, simulate, sleep};
 use meridian_engine::pace::{ShardSignal, wait_at_most};
 use meridian_proto::{ChunkId, NodeId, Rejection};
-use rand::{Rng, SeedableRng};
+use rand::{RngExt, SeedableRng};
 use rand_chacha::ChaCha8Rng;
 
 const CHUNKS: u64 = 16;

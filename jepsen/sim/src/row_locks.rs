@@ -10,7 +10,7 @@ use meridian_engine::locks::{LockHashes, LockTable, RequestedLocks};
 use meridian_proto::release::ClusterVersion;
 use meridian_proto::{ChunkId, ProducerId, Sequence, TransactionId};
 use rand::seq::IndexedRandom;
-use rand::{Rng, SeedableRng};
+use rand::{RngExt, SeedableRng};
 use rand_chacha::ChaCha8Rng;
 
 const STEPS: usize = 400;

@@ -20,7 +20,7 @@ use meridian_proto::replicas::LogEnd;
 use meridian_proto::schema::Column;
 use meridian_proto::start::ProcessStart;
 use meridian_proto::{ChunkId, ColumnId, Incarnation, NodeId, SqlType, TimeUs};
-use rand::{Rng, SeedableRng};
+use rand::{RngExt, SeedableRng};
 use rand_chacha::ChaCha8Rng;
 
 const STEPS: i64 = 120;

@@ -8,7 +8,7 @@ use meridian_meta::slowness::{NodeFacts, SlowLimits, SlowNodeJudge, SlowVerdict}
 use meridian_proto::NodeId;
 use meridian_proto::pace::{AnswerTimes, NodePace, RecentSamples, pick_called_peers};
 use rand::seq::IndexedRandom;
-use rand::{Rng, SeedableRng};
+use rand::{RngExt, SeedableRng};
 use rand_chacha::ChaCha8Rng;
 
 const LEADER: NodeId = NodeId(0);

@@ -9,7 +9,7 @@ use meridian_cluster::rounds::{HOLD_MAX, HeldBundle, Waves};
 use meridian_engine::pace::executor::{now, simulate, sleep};
 use meridian_engine::pace::{ShardSignal, wait_at_most};
 use meridian_proto::ProducerId;
-use rand::{Rng, SeedableRng};
+use rand::{RngExt, SeedableRng};
 use rand_chacha::ChaCha8Rng;
 
 const ROUNDS_EACH: usize = 60;

@@ -1,6 +1,6 @@
 //! Each checker passes a sound history and fires on damaged ones.
 
-use rand::{Rng, SeedableRng};
+use rand::{RngExt, SeedableRng};
 use rand_chacha::ChaCha8Rng;
 
 use crate::history::{ACCOUNTS, ClientCall, ClientOperation, IntegerRows, OPENING_BALANCE, OperationOutcome};

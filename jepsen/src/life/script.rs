@@ -2,7 +2,7 @@
 //!
 //! Devices, times and values are few, so most new rows equal a row that was deleted shortly before.
 
-use rand::Rng;
+use rand::RngExt;
 use rand::seq::IndexedRandom;
 use rand_chacha::ChaCha8Rng;
 

@@ -1,6 +1,6 @@
 //! Transactions that append to lists and read them. A list is one row, with its elements in a text.
 
-use rand::Rng;
+use rand::RngExt;
 use rand_chacha::ChaCha8Rng;
 use tokio_postgres::{Client, Error};
 

@@ -194,7 +194,7 @@ mod tests {
     use meridian_proto::placement::PlacementCommand;
     use meridian_proto::start::ProcessStart;
     use meridian_proto::{ChunkId, Incarnation, Slot, TimeUs};
-    use rand::{Rng, SeedableRng};
+    use rand::{RngExt, SeedableRng};
     use rand_chacha::ChaCha8Rng;
 
     use super::super::tests::{TestCatalog, create_table};

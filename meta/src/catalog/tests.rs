@@ -13,7 +13,7 @@ use meridian_proto::transfer::{BackupTransfer, TransferKind, TransferProgress};
 use meridian_proto::{
     ColumnId, Epoch, Incarnation, ProducerId, SchemaVersion, Sequence, Slot, SqlType, StartNonce, TimeUs,
 };
-use rand::{Rng, SeedableRng};
+use rand::{RngExt, SeedableRng};
 use rand_chacha::ChaCha8Rng;
 
 use super::*;

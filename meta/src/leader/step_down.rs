@@ -29,9 +29,10 @@ pub async fn hold(group: &RaftGroup, is_unfit: impl Fn() -> bool) {
         if has_run() {
             ran_at = now;
         }
-        // Raft has measured the silence when it last ran.
         let silence = group.quorum_silence();
-        group.set_doubted(silence.is_some_and(|silence| silence + (now - ran_at) > doubt_after));
+        group.set_doubted(silence.is_some_and(|silence| silence > doubt_after));
+        // Raft asks nobody while it stands still, so that time says nothing about the quorum.
+        let silence = silence.map(|silence| silence.saturating_sub(now - ran_at));
         let has_lease = lease.step(silence, now);
 
         // The lease deals with a quorum that does not answer at all.
@@ -56,8 +57,8 @@ pub async fn hold(group: &RaftGroup, is_unfit: impl Fn() -> bool) {
     }
 }
 
-/// The leader's lease. This version of Raft has no check of the quorum by the leader, and no pre-vote. So a leader that
-/// reaches its followers but does not receive their answers would keep them from electing another one for ever.
+/// The leader's lease. Without it, a leader that reaches its followers but does not receive their answers would keep
+/// them from electing another one for ever.
 struct Lease {
     length: Duration,
     is_sending: bool,
@@ -88,8 +89,7 @@ impl Lease {
     }
 }
 
-/// Handover of a leader that is unfit. It pauses, so that the others elect a better one. This version of Raft has no
-/// transfer of leadership.
+/// Handover of a leader that is unfit. It pauses, so that the others elect a better one.
 struct Handover {
     /// Length of one pause: the time of an election.
     length: Duration,

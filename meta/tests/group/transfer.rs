@@ -13,7 +13,7 @@ async fn leadership_is_transferred_while_proposals_are_in_flight() {
         for proposer in 0..proposer_count {
             let (client, applied) = (lab.client(), Arc::clone(&applied));
             proposers.spawn(async move {
-                for number in 0.. {
+                for number in 0..u64::MAX {
                     client.propose(create_table(&format!("t{proposer}_{number}")), deadline()).await.unwrap();
                     applied.fetch_add(1, Ordering::Relaxed);
                 }

@@ -142,7 +142,7 @@ impl ActivityRegistry {
     /// The prepared statements and cursors of the session that owns these settings.
     pub fn statements_of(&self, settings: &Arc<Mutex<SessionSettings>>) -> Vec<Arc<ListedStatement>> {
         let client = self.clients.lock().values().find(|client| Arc::ptr_eq(&client.settings, settings)).cloned();
-        client.map(|client| client.statements.lock().iter().filter_map(Weak::upgrade).collect()).unwrap_or_default()
+        client.map_or_default(|client| client.statements.lock().iter().filter_map(Weak::upgrade).collect())
     }
 
     /// Lists the cursor of a routine; `None` if the session has no client.

@@ -182,7 +182,7 @@ fn plan_error(message: &str) -> SqlError {
 /// Translates the error of a function that checks the types of its arguments itself.
 fn call_rejection(message: &str) -> Option<SqlError> {
     let call = between(message, "argument types '", "'.")
-        .or_else(|| message.strip_prefix("function ")?.strip_suffix(" does not exist"))?;
+        .or_else(|| message.strip_circumfix("function ", " does not exist"))?;
     let (name, types) = call.split_once('(').unwrap_or((call, ""));
     let types = pg_types(types.strip_suffix(')').unwrap_or(types));
     let hint = "No function matches the given name and argument types. You might need to add explicit type casts.";

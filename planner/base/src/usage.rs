@@ -260,11 +260,7 @@ impl UsageRecorder {
         let started = self.started.take();
         (self.is_in_transaction, self.has_rolled_back, self.rows_sent) = (is_in_transaction, true, 0);
         let mut stripe = self.usage.own_stripe();
-        self.note_time(
-            &mut stripe,
-            started.map(|started| started.elapsed()).unwrap_or_default(),
-            started.is_some().into(),
-        );
+        self.note_time(&mut stripe, started.map_or_default(|started| started.elapsed()), started.is_some().into());
         stripe.totals.errors += 1;
         stripe.database(self.database).deadlocks += u64::from(error.sqlstate == DEADLOCK_DETECTED);
     }

@@ -74,7 +74,7 @@ pub fn print_value(query: &BoundQuery) -> String {
     printer.relation_paths =
         named.filter(|path| QualifiedName::parse(path).is_ok_and(|name| name.schema.is_some())).collect();
     printer.enter(query);
-    query.targets.first().map(|value| printer.expr(value)).unwrap_or_default()
+    query.targets.first().map_or_default(|value| printer.expr(value))
 }
 
 /// The columns that a query names, with their tables and views. As in PostgreSQL, a whole row names none.

@@ -424,7 +424,7 @@ impl BoundOperation {
         match self {
             Self::Query(rows) => vec![rows],
             Self::Lock(lock) => lock.window.iter_mut().chain([&mut lock.rows]).collect(),
-            Self::Insert(insert) => Arc::get_mut(insert).map(BoundInsert::queries_mut).unwrap_or_default(),
+            Self::Insert(insert) => Arc::get_mut(insert).map_or_default(BoundInsert::queries_mut),
             Self::Change(change) => {
                 change.returning.iter_mut().map(|returning| &mut returning.rows).chain([&mut change.rows]).collect()
             }

@@ -234,7 +234,7 @@ fn flag_at(column: &ArrayRef, row: usize) -> Result<bool> {
     if let Some(flags) = column.as_boolean_opt() {
         return Ok(flags.value(row));
     }
-    let text = column.as_string_opt::<i32>().map(|texts| texts.value(row)).unwrap_or_default();
+    let text = column.as_string_opt::<i32>().map_or_default(|texts| texts.value(row));
     match text.trim().to_ascii_lowercase().as_str() {
         "t" | "true" | "on" | "yes" | "1" => Ok(true),
         "f" | "false" | "off" | "no" | "0" => Ok(false),

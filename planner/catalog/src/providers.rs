@@ -134,7 +134,7 @@ impl RelationProvider for StatementCatalog {
         }
         match &name.schema {
             None if is_system_name(&name.name) => within(PG_CATALOG),
-            written => self.namespace_of(name).or(written.as_deref()).map(within).unwrap_or_default(),
+            written => self.namespace_of(name).or(written.as_deref()).map_or_default(within),
         }
     }
 

@@ -34,7 +34,7 @@ pub fn qualified_chunk_name(hypertable: &Hypertable, chunk: ChunkId) -> String {
 /// The hypertable's and chunk's numbers in a chunk's name. Scripts for a single node leave out `_dist`.
 fn parse_chunk_name(name: &str) -> Option<(u32, ChunkId)> {
     let (hypertable, chunk) =
-        name.strip_prefix("_dist").unwrap_or(name).strip_prefix("_hyper_")?.strip_suffix("_chunk")?.split_once('_')?;
+        name.strip_prefix("_dist").unwrap_or(name).strip_circumfix("_hyper_", "_chunk")?.split_once('_')?;
     Some((hypertable.parse().ok()?, ChunkId(chunk.parse().ok()?)))
 }
 

@@ -17,7 +17,7 @@ use meridian_proto::SqlType;
 pub fn recorder(context: &GatewayContext, session: &Session) -> UsageRecorder {
     let role = context.cluster.catalog.current().role_by_name(session.user());
     let usage = Arc::clone(&context.activity.usage);
-    UsageRecorder::new(usage, role.map(|role| role.id).unwrap_or_default(), session.database_id())
+    UsageRecorder::new(usage, role.map_or_default(|role| role.id), session.database_id())
 }
 
 /// Counts a statement without parameters.

@@ -47,7 +47,7 @@ pub fn key_of_types(
 ) -> Option<Vec<u8>> {
     let mut key = key_of_constants(shape, fingerprint, environment, catalog)?;
     for sql_type in declared {
-        push_text(&mut key, &sql_type.as_ref().map(ToString::to_string).unwrap_or_default());
+        push_text(&mut key, &sql_type.as_ref().map_or_default(ToString::to_string));
     }
     (key.len() <= KEY_BYTES_MAX).then_some(key)
 }

@@ -303,7 +303,7 @@ impl PlanTemplate {
         let mut reader = catalog.reader();
         reader.hides_rows = self.hides_rows;
 
-        let mut rows = request.query.as_ref().map(|query| query.rows.clone()).unwrap_or_default();
+        let mut rows = request.query.as_ref().map_or_default(|query| query.rows.clone());
         if !catalog.transition_tables().is_empty() && self.lookups.have_transition_table() {
             for table in catalog.transition_tables() {
                 rows.add_transition_table(table)?;

@@ -156,7 +156,7 @@ fn rejection_of(expr: &Expr) -> Option<SqlError> {
         }
         Expr::Subquery(_)
         | Expr::Exists { .. }
-        | Expr::InSubquery { .. }
+        | Expr::In { target: ast::InTarget::Subquery(_), expr: _, negated: _, global: _ }
         | Expr::Function(ast::Function {
             args: FunctionArguments::Subquery(_),
             name: _,
@@ -190,14 +190,15 @@ fn gather_factor(factor: &TableFactor, is_optional: bool, found: &mut Vec<Joined
             name,
             alias,
             args: None,
-            with_hints,
+            inheritance: None,
             sample,
+            with_hints: _,
             version: _,
             with_ordinality: _,
             partitions: _,
             json_path: _,
-            index_hints: _,
-        } if with_hints.is_empty() && alias.as_ref().is_none_or(|alias| alias.columns.is_empty()) => {
+            index_directives: _,
+        } if alias.as_ref().is_none_or(|alias| alias.columns.is_empty()) => {
             if sample.is_some() {
                 return Err(invalid("TABLESAMPLE is not supported."));
             }

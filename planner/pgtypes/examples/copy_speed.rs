@@ -12,7 +12,7 @@ use meridian_pgtypes::copy::{CopyDecoder, CopyEncoder, CopyFormat, CopyOptions};
 use meridian_pgtypes::{FormatSettings, TimeZone};
 use meridian_proto::SqlType;
 use rand::rngs::StdRng;
-use rand::{Rng, SeedableRng};
+use rand::{RngExt, SeedableRng};
 
 /// Size of the slices, similar to clients' CopyData messages.
 const SLICE_BYTES: usize = 64 << 10;

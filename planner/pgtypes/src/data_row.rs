@@ -151,7 +151,7 @@ mod tests {
     use arrow::array::{ArrayRef, Int64Array, StringArray};
     use meridian_proto::SqlType;
     use rand::rngs::StdRng;
-    use rand::{Rng, SeedableRng};
+    use rand::{RngExt, SeedableRng};
 
     use super::*;
     use crate::FormatSettings;

@@ -159,7 +159,7 @@ impl ValueEncoder {
             EncoderColumn::Bytea(values, output) => bytea::write(values.value(row), *output, out),
             EncoderColumn::Bits(values) => out.put_slice(values.value(row)),
             EncoderColumn::Network(values, is_cidr) => {
-                out.put_slice(values[row].map(|network| network.text(*is_cidr)).unwrap_or_default().as_bytes())
+                out.put_slice(values[row].map_or_default(|network| network.text(*is_cidr)).as_bytes())
             }
             EncoderColumn::Timetz(values) => {
                 if let Some(time) = values[row] {

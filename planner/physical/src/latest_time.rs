@@ -64,6 +64,6 @@ fn with_maximum(scan: RemoteScanExec) -> Result<ExecPlanRef> {
 fn newest_first(view: &CatalogView, table: &Table) -> Result<Vec<Vec<ScanTarget>>> {
     let mut chunks: Vec<&Chunk> = view.chunks_of(table.id).map(AsRef::as_ref).collect();
     chunks.sort_by_key(|chunk| Reverse(chunk.range.start));
-    let intervals = chunks.chunk_by(|left, right| left.range == right.range);
+    let intervals = chunks.chunk_by(|left, right| left.range.start == right.range.start);
     intervals.map(|chunks| route(view, chunks.iter().copied()).map_err(external)).collect()
 }

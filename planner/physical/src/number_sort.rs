@@ -4,6 +4,7 @@
 
 use std::fmt;
 use std::sync::Arc;
+use std::task::Poll;
 
 use arrow::array::{Array, ArrayRef, AsArray, RecordBatch, UInt32Array};
 use arrow::compute::{SortOptions, cast, concat_batches, take_record_batch};
@@ -151,7 +152,7 @@ impl SortPartition {
                 sorted_bytes += bytes + row_count * size_of::<u32>();
                 row_count = 0;
                 bytes = 0;
-                // A cancel, and the other statements of this thread.
+                // The statement must see a cancel, and other statements share this thread.
                 tokio::task::yield_now().await;
             }
         }
@@ -164,9 +165,12 @@ impl SortPartition {
         }
         memory.resize(sorted_bytes + bytes + row_count * size_of::<u32>());
 
-        let rows = self.merge(blocks)?.inspect(move |_| {
-            let _held = &memory;
+        // An operator above may keep the stream beyond its end, and need the memory itself.
+        let release = stream::poll_fn(move |_| {
+            memory.free();
+            Poll::Ready(None)
         });
+        let rows = self.merge(blocks)?.chain(release);
         Ok(Box::pin(RecordBatchStreamAdapter::new(self.sort.schema(), rows)))
     }
 
@@ -273,5 +277,69 @@ fn sort_entries(entries: &mut [SortEntry], keys: &[Vec<i64>]) {
     }
     for tied in entries.chunk_by_mut(|one, other| one.0 == other.0).filter(|tied| tied.len() > 1) {
         sort_entries(tied, further);
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::any::Any;
+
+    use arrow::array::{Float64Array, Int64Array};
+    use datafusion::execution::runtime_env::RuntimeEnvBuilder;
+    use datafusion::physical_expr::PhysicalSortExpr;
+    use datafusion::physical_plan::collect;
+    use meridian_fragment::join::column;
+
+    use super::*;
+
+    const BATCH_ROWS: usize = 8192;
+    const INTEGERS: [Option<i64>; 5] = [Some(i64::MAX), None, Some(0), Some(i64::MIN), Some(-1)];
+    const FLOATS: [f64; 7] = [f64::NAN, 0.0, -1.5, f64::INFINITY, -0.0, f64::NEG_INFINITY, 2.5];
+
+    /// A sort by all columns, so that rows which tie are equal.
+    fn make_sort(batch_count: usize) -> ExecPlanRef {
+        let make_batch = |number: usize| {
+            let rows = number * BATCH_ROWS..(number + 1) * BATCH_ROWS;
+            let integers: Int64Array = rows.clone().map(|row| INTEGERS[row % INTEGERS.len()]).collect();
+            let floats = Float64Array::from_iter_values(rows.map(|row| FLOATS[row % FLOATS.len()]));
+            RecordBatch::try_from_iter([("n", Arc::new(integers) as ArrayRef), ("x", Arc::new(floats))]).unwrap()
+        };
+        let batches: Vec<_> = (0..batch_count).map(make_batch).collect();
+        let schema = batches[0].schema();
+
+        let keys = [
+            PhysicalSortExpr::new(column(&schema, 0), SortOptions { descending: true, nulls_first: false }),
+            PhysicalSortExpr::new(column(&schema, 1), SortOptions::default()),
+        ];
+        let rows = plan_of(Box::pin(RecordBatchStreamAdapter::new(schema, stream::iter(batches).map(Ok)))).unwrap();
+        Arc::new(SortExec::new(LexOrdering::new(keys).unwrap(), rows))
+    }
+
+    async fn run(plan: ExecPlanRef, pool_bytes: usize) -> RecordBatch {
+        let runtime = RuntimeEnvBuilder::new().with_memory_limit(pool_bytes, 1.0).build_arc().unwrap();
+        let schema = plan.schema();
+        let batches = collect(plan, Arc::new(TaskContext::default().with_runtime(runtime))).await.unwrap();
+        concat_batches(&schema, &batches).unwrap()
+    }
+
+    async fn check(batch_count: usize, pool_bytes: usize) {
+        let sort = with_number_sorts(make_sort(batch_count)).unwrap();
+        assert!((sort.as_ref() as &dyn Any).is::<NumberSortExec>());
+
+        let is_equal = run(sort, pool_bytes).await == run(make_sort(batch_count), 1 << 30).await;
+        assert!(is_equal, "{batch_count} batches in {pool_bytes} bytes");
+    }
+
+    #[tokio::test]
+    async fn few_rows_one_block_and_two_blocks_get_the_order_of_datafusion() {
+        for batch_count in [1, 3, BLOCK_ROWS / BATCH_ROWS + 1] {
+            check(batch_count, 1 << 30).await;
+        }
+    }
+
+    #[tokio::test]
+    async fn rows_beyond_the_memory_are_left_to_datafusion() {
+        // A whole block needs 64 bytes for each row, which are 32 MiB.
+        check(BLOCK_ROWS / BATCH_ROWS, 30 << 20).await;
     }
 }

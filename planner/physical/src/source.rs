@@ -592,5 +592,5 @@ impl PartitionRun {
 
 /// The chunk by which a failover of the target's node is noticed. One catalog entry moves all its chunks.
 pub(crate) fn first_chunk(target: &ScanTarget) -> ChunkId {
-    target.chunks.first().map(|(chunk, _)| *chunk).unwrap_or_default()
+    target.chunks.first().map_or_default(|(chunk, _)| *chunk)
 }

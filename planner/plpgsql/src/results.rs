@@ -55,7 +55,7 @@ impl RoutineInterpreter<'_> {
     }
 
     pub(crate) fn return_rows(&mut self, frame: &mut CallFrame, columns: Vec<Datum>) -> Result<(), SqlError> {
-        let wanted = frame.callee.as_ref().map(|callee| callee.columns()).unwrap_or_default();
+        let wanted = frame.callee.as_ref().map_or_default(|callee| callee.columns());
         let piece = match frame.callee.as_ref().map(|callee| &callee.result) {
             Some(DeclarationType::Value(result_type)) => vec![self.result_of(columns, result_type)?],
             // The query of a function in SQL may return its rows as one column.

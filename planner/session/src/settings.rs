@@ -196,7 +196,7 @@ pub(crate) fn apply(settings: &mut SessionSettings, name: &str, value: &SetValue
 }
 
 fn unquoted(value: &str) -> &str {
-    let inner = value.strip_prefix('"').and_then(|rest| rest.strip_suffix('"'));
+    let inner = value.strip_circumfix('"', '"');
     inner.filter(|inner| !inner.contains('"')).unwrap_or(value)
 }
 

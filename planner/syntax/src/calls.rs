@@ -160,6 +160,8 @@ fn by_position(given: &[FunctionArg], required: &[&str], optional: &[&str]) -> O
 
 #[cfg(test)]
 mod tests {
+    use std::assert_matches;
+
     use super::*;
     use crate::parse::parse;
     use crate::statement::Statement;
@@ -198,7 +200,7 @@ mod tests {
                 other => panic!("{sql}: {other:?}"),
             },
         };
-        assert!(matches!(parse("CALL s.copy_chunk('c')").unwrap()[0], Statement::Routine(_)));
+        assert_matches!(parse("CALL s.copy_chunk('c')").unwrap()[0], Statement::Routine(_));
         assert_eq!(rejected("CALL recompress_chunk").0, "42601");
         assert_eq!(rejected("CALL recompress_chunk('c') x").0, "42601");
         assert_eq!(rejected("CALL 1").0, "42601");

@@ -3,7 +3,7 @@
 
 use sqlparser::ast::{
     AccessExpr, Expr, FunctionArg, FunctionArgExpr, FunctionArgOperator, Ident, ObjectName, ObjectNamePart,
-    ObjectNamePartFunction, OrderByExpr, OrderByOptions, TableFactor, TableSample, Value, ValueWithSpan,
+    ObjectNamePartFunction, OrderByExpr, OrderByOptions, TableSample, Value, ValueWithSpan,
 };
 
 use crate::name::identifier;
@@ -32,7 +32,7 @@ pub enum FrameExclusion {
     Ties,
 }
 
-/// An item of a list of target columns.
+/// An item of a list of target columns. OVERRIDING is one too, since the INSERT of a MERGE has no field for it.
 pub(crate) enum TargetItem<'a> {
     /// A column, with the fields and subscripts that lead to the assigned part.
     Column(&'a Ident, &'a [AccessExpr]),
@@ -130,50 +130,6 @@ pub fn is_star(field: &Ident) -> bool {
     field.value == ALL_FIELDS && field.quote_style.is_none()
 }
 
-/// The hints of a table that is written with ONLY. The tree keeps no other hint.
-pub(crate) fn only_hints() -> Vec<Expr> {
-    vec![Expr::value(Value::Boolean(true))]
-}
-
-/// Whether a table is written with ONLY.
-#[must_use]
-pub fn is_only(factor: &TableFactor) -> bool {
-    let TableFactor::Table {
-        with_hints,
-        name: _,
-        alias: _,
-        args: _,
-        version: _,
-        with_ordinality: _,
-        partitions: _,
-        json_path: _,
-        sample: _,
-        index_hints: _,
-    } = factor
-    else {
-        return false;
-    };
-    !with_hints.is_empty()
-}
-
-pub(crate) fn remove_only(factor: &mut TableFactor) {
-    if let TableFactor::Table {
-        with_hints,
-        name: _,
-        alias: _,
-        args: _,
-        version: _,
-        with_ordinality: _,
-        partitions: _,
-        json_path: _,
-        sample: _,
-        index_hints: _,
-    } = factor
-    {
-        with_hints.clear();
-    }
-}
-
 /// `VARIADIC value` or `VARIADIC name => value`.
 pub(crate) fn variadic_argument(name: Option<&Ident>, arg: FunctionArgExpr) -> FunctionArg {
     let prefix = Ident::new(VARIADIC);
@@ -204,24 +160,14 @@ pub(crate) fn extra_part(name: Ident) -> ObjectNamePart {
     ObjectNamePart::Function(ObjectNamePartFunction { name, args: Vec::new() })
 }
 
-/// The columns and the alias of `USING (a, b) AS j`. The alias is the last item of the list.
-#[must_use]
-pub fn split_using(names: &[ObjectName]) -> (&[ObjectName], Option<&Ident>) {
-    if let [columns @ .., last] = names
-        && let [ObjectNamePart::Function(alias)] = last.0.as_slice()
-    {
-        return (columns, Some(&alias.name));
-    }
-    (names, None)
-}
-
 /// The expression after REPEATABLE. sqlparser's own field for it holds only a constant.
 #[must_use]
 pub fn seed_of(sample: &TableSample) -> Option<&Expr> {
     sample.offset.as_ref()
 }
 
-/// The target of ON CONFLICT, as the SQL of its parts and then of its condition. sqlparser has only names there.
+/// The target of ON CONFLICT, as the SQL of its parts and then of its condition. sqlparser has only names for the
+/// parts. Its field for the condition stays empty, since a walk would take that for an expression of the statement.
 pub(crate) fn conflict_names(parts: Vec<String>, condition: Option<String>) -> Vec<Ident> {
     parts.into_iter().chain([condition.unwrap_or_default()]).map(Ident::new).collect()
 }

@@ -114,7 +114,7 @@ impl Fingerprint {
     /// The value of a text constant, without quotes.
     pub fn unquoted(&self, index: usize) -> Cow<'_, str> {
         let written = self.written(index);
-        let inner = written.strip_prefix('\'').and_then(|rest| rest.strip_suffix('\'')).unwrap_or(written);
+        let inner = written.strip_circumfix('\'', '\'').unwrap_or(written);
         if inner.contains('\'') { Cow::Owned(inner.replace("''", "'")) } else { Cow::Borrowed(inner) }
     }
 

@@ -13,12 +13,11 @@ use sqlparser::tokenizer::{Token, TokenWithSpan};
 
 use crate::calls::{PROCEDURES, function_name, procedure_call};
 use crate::current_database::written_databases;
-use crate::extra_nodes::remove_only;
 use crate::grammar::is_legacy;
 use crate::ignored_clauses::{clear_ignored, has_ignored, ignore, note_ignored};
 use crate::leniency::SyntaxExtension;
 use crate::name::{QualifiedName, object_name, placed};
-use crate::parser::{Parser, TextOrigin, read, read_all};
+use crate::parser::{Parser, TextOrigin, read, read_all, remove_only};
 use crate::parts::objects::{DropObjects, SchemaObjectKind};
 use crate::parts::queries::{DeclareCursor, ExplainOptions, PreparedBody, QueryStatement};
 use crate::parts::routines::CallStatement;
@@ -660,6 +659,8 @@ fn explain_options(cursor: &mut TokenCursor) -> Result<Vec<(String, Option<Strin
 
 #[cfg(test)]
 mod tests {
+    use std::assert_matches;
+
     use meridian_pgtypes::copy::{CopyFormat, CopyHeader};
 
     use super::*;
@@ -750,14 +751,14 @@ mod tests {
         expect("SET TIME ZONE 'Europe/Berlin'", "timezone", "Europe/Berlin", false);
         expect("SET extra_float_digits = -3", "extra_float_digits", "-3", false);
         expect("SET my.name = on", "my.name", "on", false);
-        assert!(matches!(one("SHOW TIME ZONE"), Statement::Show { name } if name == "timezone"));
-        assert!(matches!(one("RESET ALL"), Statement::Reset { name: None }));
+        assert_matches!(one("SHOW TIME ZONE"), Statement::Show { name } if name == "timezone");
+        assert_matches!(one("RESET ALL"), Statement::Reset { name: None });
         let modes =
             TransactionModes { isolation: Some(SqlIsolation::Serializable), read_only: Some(true), as_of: None };
         assert!(
             matches!(one("BEGIN ISOLATION LEVEL SERIALIZABLE, READ ONLY"), Statement::Begin { modes: m, start: false } if m == modes)
         );
-        assert!(matches!(one("START TRANSACTION READ ONLY"), Statement::Begin { start: true, .. }));
+        assert_matches!(one("START TRANSACTION READ ONLY"), Statement::Begin { start: true, .. });
     }
 
     #[test]
@@ -782,6 +783,6 @@ mod tests {
             panic!()
         };
         assert!(options.analyze && options.summary && options.format == ExplainFormat::Json);
-        assert!(matches!(one("EXPLAIN (SELECT 1)"), Statement::Explain { .. }));
+        assert_matches!(one("EXPLAIN (SELECT 1)"), Statement::Explain { .. });
     }
 }

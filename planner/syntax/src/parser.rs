@@ -38,7 +38,8 @@ use sqlparser::tokenizer::{Span, Token};
 
 use self::aliases::JoinWords;
 pub(crate) use self::index_parts::IndexElement;
-pub use self::nodes::has_aggregate_clause;
+pub(crate) use self::nodes::remove_only;
+pub use self::nodes::{has_aggregate_clause, is_only};
 use crate::grammar::{SqlGrammar, is_legacy};
 use crate::ignored_clauses::note_ignored;
 use crate::leniency::SyntaxExtension;

@@ -1,22 +1,20 @@
 //! Prints a syntax tree so that the parser reads the same tree again. sqlparser's `Display` does not: it takes two
-//! quotes, or a quote after a backslash, as escaped already, joins two minus signs to the start of a comment, and
+//! quotes, or a quote after a backslash, as escaped already, joins some prefix operators to one operator, and
 //! knows none of the extra nodes. A name without quotes is printed as it is, so it can carry any text.
 
 use std::fmt::Display;
 use std::ops::ControlFlow;
 
 use sqlparser::ast::{
-    Expr, Ident, JoinConstraint, JoinOperator, NamedWindowDefinition, NamedWindowExpr, ObjectName, Query, Select,
-    TableFactor, TableSampleKind, TableSampleSeed, TableSampleSeedModifier, TableWithJoins, UnaryOperator, Value,
-    ValueWithSpan, VisitMut, VisitorMut, WindowSpec, WindowType,
+    Expr, Ident, NamedWindowDefinition, NamedWindowExpr, Query, Select, TableFactor, TableSampleKind, TableSampleSeed,
+    TableSampleSeedModifier, UnaryOperator, Value, ValueWithSpan, VisitMut, VisitorMut, WindowSpec, WindowType,
 };
 
-use crate::extra_nodes::{FrameExclusion, split_using};
+use crate::extra_nodes::FrameExclusion;
 use crate::lock_strength::{prepare_printing, with_weaker_locks};
 use crate::walk::AstWalkMut;
 
-/// Stands before a parenthesis that `Display` prints too late, or after the FROM that it puts before SEARCH and CYCLE.
-/// No SQL text has this character.
+/// Stands after the FROM that `Display` puts before SEARCH and CYCLE. No SQL text has this character.
 const SURPLUS_MARKER: char = '\0';
 
 pub fn sql_text<T: Clone + Display + VisitMut>(tree: &T) -> String {
@@ -27,7 +25,7 @@ pub fn sql_text<T: Clone + Display + VisitMut>(tree: &T) -> String {
     if !text.contains(SURPLUS_MARKER) {
         return text;
     }
-    text.replace(&format!("{SURPLUS_MARKER})"), "").replace(&format!(" FROM {SURPLUS_MARKER}"), "")
+    text.replace(&format!(" FROM {SURPLUS_MARKER}"), "")
 }
 
 struct EscapeVisitor;
@@ -44,7 +42,6 @@ impl VisitorMut for EscapeVisitor {
     }
 
     fn post_visit_select(&mut self, select: &mut Select) -> ControlFlow<()> {
-        select.from.iter_mut().for_each(spell_out_using);
         for NamedWindowDefinition(_, definition) in &mut select.named_window {
             if let NamedWindowExpr::WindowSpec(window) = definition {
                 spell_out_exclusion(window);
@@ -68,41 +65,47 @@ impl VisitorMut for EscapeVisitor {
     }
 
     fn post_visit_table_factor(&mut self, factor: &mut TableFactor) -> ControlFlow<()> {
-        match factor {
-            TableFactor::NestedJoin { table_with_joins, alias: _ } => spell_out_using(table_with_joins),
-            TableFactor::Table {
-                name,
-                with_hints,
-                sample,
-                alias: _,
-                args: _,
-                version: _,
-                with_ordinality: _,
-                partitions: _,
-                json_path: _,
-                index_hints: _,
-            } => {
-                if with_hints.pop().is_some() {
-                    *name = ObjectName::from(Ident::new(format!("ONLY {name}")));
-                }
-                sample.iter_mut().for_each(spell_out_seed);
-            }
-            _ => {}
+        if let TableFactor::Table {
+            sample: Some(sample),
+            name: _,
+            alias: _,
+            args: _,
+            with_hints: _,
+            version: _,
+            with_ordinality: _,
+            partitions: _,
+            json_path: _,
+            index_directives: _,
+            inheritance: _,
+        } = factor
+        {
+            spell_out_seed(sample);
         }
         ControlFlow::Continue(())
     }
 
-    fn post_visit_expr(&mut self, expr: &mut Expr) -> ControlFlow<()> {
-        if let Expr::Function(call) = expr
-            && let Some(WindowType::WindowSpec(window)) = &mut call.over
-        {
-            spell_out_exclusion(window);
-        }
+    fn pre_visit_expr(&mut self, expr: &mut Expr) -> ControlFlow<()> {
         if let Expr::UnaryOp { op, expr: operand } = expr
             && *op != UnaryOperator::Not
             && starts_with_operator(operand)
         {
             **operand = Expr::Nested(Box::new(std::mem::replace(operand.as_mut(), Expr::value(Value::Null))));
+        }
+        ControlFlow::Continue(())
+    }
+
+    fn post_visit_expr(&mut self, expr: &mut Expr) -> ControlFlow<()> {
+        use UnaryOperator::{BitwiseNot, PGAbs, PGCubeRoot, PGSquareRoot};
+
+        if let Expr::Function(call) = expr
+            && let Some(WindowType::WindowSpec(window)) = &mut call.over
+        {
+            spell_out_exclusion(window);
+        }
+
+        // A restore compares stored conditions as texts, and released versions print no space after these operators.
+        if let Expr::UnaryOp { op: op @ (BitwiseNot | PGAbs | PGSquareRoot | PGCubeRoot), expr: operand } = expr {
+            *expr = Expr::Identifier(Ident::new(format!("{op}{operand}")));
         }
         ControlFlow::Continue(())
     }
@@ -121,26 +124,6 @@ fn spell_out_seed(sample: &mut TableSampleKind) {
         modifier: TableSampleSeedModifier::Repeatable,
         value: Value::Placeholder(seed.to_string()).with_empty_span(),
     });
-}
-
-fn spell_out_using(joined: &mut TableWithJoins) {
-    use JoinOperator::{Anti, AsOf, FullOuter, Inner, Join, Left, LeftAnti, LeftOuter, LeftSemi};
-    use JoinOperator::{Right, RightAnti, RightOuter, RightSemi, Semi};
-
-    for join in &mut joined.joins {
-        let constraint = match &mut join.join_operator {
-            Join(on) | Inner(on) | Left(on) | LeftOuter(on) | Right(on) | RightOuter(on) | FullOuter(on) => on,
-            Semi(on) | LeftSemi(on) | RightSemi(on) | Anti(on) | LeftAnti(on) | RightAnti(on) => on,
-            AsOf { constraint, match_condition: _ } => constraint,
-            _ => continue,
-        };
-        let JoinConstraint::Using(names) = constraint else { continue };
-        let (columns, Some(alias)) = split_using(names) else { continue };
-
-        let list: Vec<String> = columns.iter().map(ToString::to_string).collect();
-        let text = format!("{}) AS {alias}{SURPLUS_MARKER}", list.join(", "));
-        *names = vec![Ident::new(text).into()];
-    }
 }
 
 fn starts_with_operator(mut expr: &Expr) -> bool {

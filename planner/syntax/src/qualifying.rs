@@ -110,7 +110,8 @@ impl ast::VisitorMut for Qualifier<'_> {
             partitions: _,
             json_path: _,
             sample: _,
-            index_hints: _,
+            index_directives: _,
+            inheritance: _,
         }
         | TableFactor::Function { name, alias, lateral: _, args: _, with_ordinality: _ } = factor
         {

@@ -72,7 +72,8 @@ pub(crate) fn rename_relation(factor: &mut TableFactor, to: &QualifiedName) {
         partitions: _,
         json_path: _,
         sample: _,
-        index_hints: _,
+        index_directives: _,
+        inheritance: _,
     } = factor
     {
         *name = to.to_tree();
@@ -107,7 +108,8 @@ pub(crate) fn alias_mut(factor: &mut TableFactor) -> Option<&mut Option<TableAli
             partitions: _,
             json_path: _,
             sample: _,
-            index_hints: _,
+            index_directives: _,
+            inheritance: _,
         }
         | TableFactor::Derived { alias, lateral: _, subquery: _, sample: _ } => Some(alias),
         _ => None,
@@ -159,7 +161,8 @@ impl VisitorMut for RelationWalk<'_> {
             partitions: _,
             json_path: _,
             sample: _,
-            index_hints: _,
+            index_directives: _,
+            inheritance: _,
         } = factor
         else {
             return ControlFlow::Continue(());

@@ -7,8 +7,8 @@ use sqlparser::ast;
 use sqlparser::tokenizer::TokenWithSpan;
 
 use crate::name::QualifiedName;
-pub use crate::parser::has_aggregate_clause;
 use crate::parser::{Parser, TextOrigin, read_all};
+pub use crate::parser::{has_aggregate_clause, is_only};
 use crate::recursion_clauses::RecursionClauses;
 use crate::tokens::{TokenCursor, tokenize};
 
@@ -143,6 +143,7 @@ mod tests {
             ("SELECT 1 FROM a LEFT JOIN b CROSS JOIN c ON x", "SELECT 1 FROM a LEFT JOIN (b CROSS JOIN c) ON x"),
             ("SELECT NOT EXISTS (SELECT 1) IS NULL", "SELECT NOT (EXISTS (SELECT 1) IS NULL)"),
             ("SELECT a OPERATOR(pg_catalog.=) b || c", "SELECT (a OPERATOR(pg_catalog.=) b) || c"),
+            ("SELECT - -a, ~ ~a, + @ a", "SELECT -(-a), ~(~a), +(@a)"),
             ("TABLE t FOR KEY SHARE OF a, b", "SELECT * FROM t FOR KEY SHARE OF a FOR KEY SHARE OF b"),
         ] {
             assert_eq!(printed(text), expected);
@@ -155,6 +156,8 @@ mod tests {
             r#"SELECT a::TEXT COLLATE "C" < b"#,
             "SELECT (f(x)).*, (a).b, a[1][2], a[1:2][2:], ARRAY[[1, 2], [3, 4]]::INT[2][2]",
             "SELECT EXISTS (SELECT WHERE a), a BETWEEN SYMMETRIC b AND c",
+            "SELECT ~a, @a, |/a, ||/a",
+            r#"SELECT a::"numeric"('10', 2), a::geometry(point, -1)"#,
             "SELECT 1 FROM (a JOIN b USING(x, y) AS j) FOR NO KEY UPDATE",
             "SELECT 1 FROM ONLY t TABLESAMPLE SYSTEM (10) REPEATABLE (-1) OFFSET 1",
         ] {

@@ -156,7 +156,8 @@ impl ast::Visitor for NameSearch {
             partitions: _,
             json_path: _,
             sample: _,
-            index_hints: _,
+            index_directives: _,
+            inheritance: _,
         }
         | TableFactor::Function { alias: Some(alias), name: _, lateral: _, args: _, with_ordinality: _ } = factor
         {

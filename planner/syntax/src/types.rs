@@ -11,7 +11,7 @@ use meridian_proto::modifier::{DIGITS_MAX, IntervalFieldSet, TypeModifier};
 use meridian_proto::packed::PackedType;
 use meridian_proto::sqlstate::{INVALID_PARAMETER_VALUE, SYNTAX_ERROR};
 use sqlparser::ast::{
-    ArrayElemTypeDef, CharacterLength, DataType, ExactNumberInfo, ObjectName, ObjectNamePart, TimezoneInfo,
+    self, ArrayElemTypeDef, CharacterLength, DataType, ExactNumberInfo, ObjectName, ObjectNamePart, TimezoneInfo,
 };
 
 use crate::name::{QualifiedName, identifier, object_name};
@@ -71,7 +71,7 @@ pub fn sql_type(data_type: &DataType) -> Result<SqlType, SqlError> {
         }
         _ if let Some(element) = element_type(data_type) => SqlType::Array(Box::new(sql_type(element)?)),
         DataType::Custom(..) if let Some(spelled) = keyword_form(data_type) => sql_type(&spelled)?,
-        DataType::Custom(name, arguments) => custom(&unquoted(name), arguments)?,
+        DataType::Custom(name, arguments) => custom(&unquoted(name), &argument_texts(arguments))?,
         other => {
             let name = other.to_string();
             return Err(missing_type(&name).unwrap_or_else(|| unknown_type(&name)));
@@ -82,6 +82,7 @@ pub fn sql_type(data_type: &DataType) -> Result<SqlType, SqlError> {
 /// `timestamptz(3)` for `"timestamptz"(3)` or `pg_catalog.timestamptz(3)`, and likewise for other digits.
 fn keyword_form(data_type: &DataType) -> Option<DataType> {
     let DataType::Custom(name, arguments) = data_type else { return None };
+    let arguments = argument_texts(arguments);
     let digits = arguments.first()?.parse().ok()?;
     let name = unquoted(name).to_ascii_lowercase();
     Some(match (name.strip_prefix("pg_catalog.").unwrap_or(&name), &arguments[1..]) {
@@ -153,6 +154,15 @@ fn unquoted(name: &ObjectName) -> String {
         _ => part.to_string(),
     };
     name.0.iter().map(part).collect::<Vec<_>>().join(".")
+}
+
+/// The arguments of a type as texts. As in PostgreSQL, `'3'` means the same as `3`.
+fn argument_texts(arguments: &[ast::TypeModifier]) -> Vec<String> {
+    let to_text = |argument: &ast::TypeModifier| match argument {
+        ast::TypeModifier::String(text) | ast::TypeModifier::Number(text, _) => text.clone(),
+        ast::TypeModifier::Identifier(name) => name.to_string(),
+    };
+    arguments.iter().map(to_text).collect()
 }
 
 fn custom(name: &str, arguments: &[String]) -> Result<SqlType, SqlError> {

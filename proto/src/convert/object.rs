@@ -84,7 +84,7 @@ impl From<View> for wire::View {
             .materialized
             .map(|storage| wire::Materialized { table: storage.table.0, is_populated: storage.is_populated });
         let ViewOptions { is_invoker, is_barrier, reloptions } = view.options;
-        let collations = view.collations.into_iter().map(|own| own.map(|own| own.stored()).unwrap_or_default());
+        let collations = view.collations.into_iter().map(|own| own.map_or_default(|own| own.stored()));
         Self {
             query: view.query,
             columns: view.columns,

@@ -180,6 +180,8 @@ fn cut(mut text: String, bytes_max: usize) -> String {
 
 #[cfg(test)]
 mod tests {
+    use std::assert_matches;
+
     use super::*;
 
     fn rejections() -> Vec<Rejection> {
@@ -222,7 +224,7 @@ mod tests {
         assert_eq!(rejection_of(Code::Unavailable), Rejection::Unavailable("x".into()));
         assert_eq!(rejection_of(Code::DeadlineExceeded), Rejection::Unavailable("x".into()));
         assert_eq!(rejection_of(Code::Cancelled), Rejection::Unavailable("x".into()));
-        assert!(matches!(rejection_of(Code::Unimplemented), Rejection::Protocol(_)));
+        assert_matches!(rejection_of(Code::Unimplemented), Rejection::Protocol(_));
         let garbage = Status::with_details(Code::Unavailable, "x", vec![0xff; 9].into());
         assert_eq!(Rejection::from_status(garbage), Rejection::Unavailable("x".into()));
     }
@@ -231,6 +233,6 @@ mod tests {
     fn long_strings_are_truncated_to_fit_headers() {
         let status = Status::from(Rejection::Corruption("ü".repeat(100_000)));
         assert!(status.details().len() < 5000 && status.message().len() < 600);
-        assert!(matches!(Rejection::from_status(status), Rejection::Corruption(text) if text.ends_with("ü...")));
+        assert_matches!(Rejection::from_status(status), Rejection::Corruption(text) if text.ends_with("ü..."));
     }
 }

@@ -47,7 +47,7 @@ pub fn render(
         "{}<h1>Meridian {}</h1><p>{link}<a href=\"/metrics\">Metrics</a><table>{facts}</table>{}\n",
         include_str!("page.html"),
         BinaryVersion::current().number,
-        figures.catalog.as_deref().map(nodes).unwrap_or_default()
+        figures.catalog.as_deref().map_or_default(nodes)
     )
 }
 
@@ -61,8 +61,8 @@ fn facts_of(figures: &MetricValues) -> Vec<(&'static str, String)> {
         facts.extend(end.map(|us| ("Certificates", format!("{} days left", days_until(*us)))));
     }
     if let Some(access) = &figures.access {
-        let leader = Some(access.member.leader_address.as_str()).filter(|_| access.member.leader != 0);
-        facts.push(("Meta leader", format!("{}, term {}", leader.unwrap_or("none"), access.member.term)));
+        let leader = if access.member.leader == 0 { "none" } else { &access.member.leader_address };
+        facts.push(("Meta leader", format!("{leader}, term {}", access.member.term)));
         facts.push(("SQL connections", access.counters.connections_open.get().to_string()));
     }
     if !figures.shards.is_empty() {

@@ -408,7 +408,7 @@ fn nodes_table(status: &wire::StatusResponse, ends: &CertificateEnds) -> TextTab
             node.sql_address.clone().unwrap_or_default(),
             if is_data { node.shards.to_string() } else { String::new() },
             if is_data { status.chunks.to_string() } else { String::new() },
-            status.heartbeat_age_ms.map(|age| format!("{age} ms ago")).unwrap_or_default(),
+            status.heartbeat_age_ms.map_or_default(|age| format!("{age} ms ago")),
             if status.disk_free_bytes > 0 { gibibytes(status.disk_free_bytes) } else { String::new() },
             node.zone.clone(),
             node.release.clone().unwrap_or_default().number,

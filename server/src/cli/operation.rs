@@ -84,7 +84,7 @@ async fn run(server: &SqlEndpoint, kind: TransferKind, statement: &str) -> Resul
     };
     bar.finish_and_clear();
     result.map_err(|error| {
-        let hint = error.as_db_error().and_then(DbError::hint).map(|hint| format!(". {hint}")).unwrap_or_default();
+        let hint = error.as_db_error().and_then(DbError::hint).map_or_default(|hint| format!(". {hint}"));
         CommandFailure::failed(format!("the {} failed: {}{hint}", kind.name(), reason(&error)))
     })
 }
@@ -113,7 +113,7 @@ async fn show_progress(server: &SqlEndpoint, kind: TransferKind, bar: &ProgressB
 }
 
 fn print(notice: &DbError) {
-    let hint = notice.hint().map(|hint| format!(". {hint}")).unwrap_or_default();
+    let hint = notice.hint().map_or_default(|hint| format!(". {hint}"));
     if notice.parsed_severity() == Some(Severity::Warning) {
         eprintln!("warning: {}{hint}", notice.message());
     } else if let Err(failure) = print_line(&format!("{}{hint}", notice.message())) {

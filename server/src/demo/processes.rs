@@ -52,7 +52,7 @@ impl DemoCluster {
 
     /// SQL address of the first access node.
     pub fn sql_address(&self) -> String {
-        self.nodes.first().map(|node| node.sql.clone()).unwrap_or_default()
+        self.nodes.first().map_or_default(|node| node.sql.clone())
     }
 
     /// URL of the first access node's console.

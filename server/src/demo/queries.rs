@@ -127,7 +127,7 @@ fn describe(plan: &Value, receiver: &str) -> String {
     let Some(stage) = plan["Stage"].as_u64() else { return inputs.map(|input| describe(input, receiver)).collect() };
     let below: String = inputs.map(|input| describe(input, &format!("stage {stage}"))).collect();
 
-    let senders = plan["Sent By"].as_array().map(Vec::as_slice).unwrap_or_default();
+    let senders = plan["Sent By"].as_array().map_or_default(Vec::as_slice);
     let names: Vec<&str> = senders.iter().filter_map(|sender| sender["Node"].as_str()).collect();
     let row_count: u64 = senders.iter().filter_map(|sender| sender["rows"].as_u64()).sum();
     let receiver = if kind == "Shuffle" { "each other" } else { receiver };
@@ -136,7 +136,7 @@ fn describe(plan: &Value, receiver: &str) -> String {
 
 fn describe_scan(scan: &Value, receiver: &str) -> String {
     let table = scan["Relation Name"].as_str().unwrap_or_default();
-    let nodes = scan["Data Node"].as_array().map(Vec::as_slice).unwrap_or_default();
+    let nodes = scan["Data Node"].as_array().map_or_default(Vec::as_slice);
     let names: Vec<&str> = nodes.iter().filter_map(|node| node["Node"].as_str()).collect();
     let sum = |field: &str| nodes.iter().filter_map(|node| node[field].as_u64()).sum::<u64>();
     let [scanned, pruned] = ["scanned", "pruned"].map(|which| scan["Chunks"][which].as_u64().unwrap_or_default());

@@ -167,7 +167,7 @@ pub(super) fn is_final_code(sqlstate: &str) -> bool {
 /// The server's error with its code and place, or the driver's own error.
 pub fn reason(error: &tokio_postgres::Error) -> String {
     let Some(error) = error.as_db_error() else { return with_cause(error) };
-    let place = error.where_().map(|place| format!(", {place}")).unwrap_or_default();
+    let place = error.where_().map_or_default(|place| format!(", {place}"));
     format!("{} ({}{place})", error.message(), error.code().code())
 }
 
@@ -190,6 +190,7 @@ fn with_cause(error: &dyn Error) -> String {
 }
 
 fn tls_config(parameters: &BTreeMap<String, String>, verifies: bool) -> Result<ClientConfig, Box<dyn Error>> {
+    #[expect(deprecated, reason = "the provider with post-quantum keys brings a second library of cryptography")]
     let provider = Arc::new(ring::default_provider());
     let any = Arc::new(AnyCertificate(provider.signature_verification_algorithms));
     let builder = ClientConfig::builder_with_provider(provider).with_safe_default_protocol_versions()?;

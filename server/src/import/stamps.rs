@@ -161,7 +161,7 @@ impl SourceStamps {
         });
         for ((node, stamps), files) in self.nodes.iter().zip(join_all(reading).await) {
             let Ok(files) = files.as_ref() else {
-                note_unstamped(node, &files.err().map(|error| reason(&error)).unwrap_or_default())?;
+                note_unstamped(node, &files.err().map_or_default(|error| reason(&error)))?;
                 continue;
             };
             for (name, RelationStamp { files: before, stamp }) in &stamps.relations {

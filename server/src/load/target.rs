@@ -113,7 +113,7 @@ impl<'a> TargetTable<'a> {
                     [column] => format!(", column {column}"),
                     columns => format!(", columns {}", columns.join(", ")),
                 };
-                let detail = row.error.detail().map(|detail| format!(". {detail}")).unwrap_or_default();
+                let detail = row.error.detail().map_or_default(|detail| format!(". {detail}"));
                 return format!("{}{columns}: {}{detail}", copy.file.place(row.line), row.error.message());
             }
         }

@@ -69,7 +69,7 @@ async fn join(node: &Node, cluster: &Cluster) -> Result<(ClusterId, NodeId), Com
     let request = wire::JoinRequest {
         node: Some(joining.into()),
         wire_version: WIRE_VERSION,
-        cluster_id: identity.as_ref().map(|known| known.cluster.to_string()).unwrap_or_default(),
+        cluster_id: identity.as_ref().map_or_default(|known| known.cluster.to_string()),
         node_id: identity.as_ref().map_or(0, |known| known.node.0),
         incarnation: identity.as_ref().map_or(0, |known| known.incarnation.0),
         zone: node.config.zone.clone(),

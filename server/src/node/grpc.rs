@@ -189,7 +189,7 @@ async fn run(
 ) {
     let ended = serving.await;
     if !stop.is_cancelled() {
-        let error = ended.err().map(|error| error.to_string()).unwrap_or_default();
+        let error = ended.err().map_or_default(|error| error.to_string());
         tracing::error!(error, transport, "the cluster port is no longer served");
         failed.cancel();
     }

@@ -34,7 +34,7 @@ fn insert_spread(round: u32) -> String {
 /// Asserts that the statement is rejected because that node is down.
 #[track_caller]
 fn assert_names_dead_node(error: &tokio_postgres::Error, node: &str) {
-    let message = error.as_db_error().map(|db| db.message().to_owned()).unwrap_or_default();
+    let message = error.as_db_error().map_or_default(|db| db.message().to_owned());
     assert_eq!(sqlstate_of(error), "57P03", "{}", error_of(error));
     assert!(message.contains(&format!("data node {node} at 127.0.0.1:")), "{message}");
 }

@@ -6,8 +6,8 @@ use crate::common::{ProgramOutput, repository, run};
 
 fn run_with_deadline(seconds: u32, script: &str) -> ProgramOutput {
     let directory = tempfile::tempdir().unwrap();
-    let executable = directory.path().join("deps/tests");
-    std::fs::create_dir(directory.path().join("deps")).unwrap();
+    let executable = directory.path().join("build/package/hash/out/tests");
+    std::fs::create_dir_all(executable.parent().unwrap()).unwrap();
     std::os::unix::fs::symlink("/bin/sh", &executable).unwrap();
 
     let mut command = Command::new(repository().join(".cargo/run-with-deadline"));

@@ -64,6 +64,26 @@ async fn an_idle_transaction_is_ended_and_its_rows_are_gone() {
 }
 
 #[tokio::test]
+async fn an_endless_routine_ends_when_its_client_leaves() {
+    let node = ServerNode::start();
+    let other = node.connect().await;
+    other.run("CREATE FUNCTION spin() RETURNS void LANGUAGE plpgsql AS 'BEGIN LOOP END LOOP; END'").await;
+    let active = "SELECT count(*) FROM pg_stat_activity WHERE state = 'active' AND query LIKE '%spin%' \
+        AND pid <> pg_backend_pid()";
+
+    for statement in ["SELECT spin()", "DO 'BEGIN PERFORM spin(); END'"] {
+        let sql = node.connect().await;
+        tokio::select! {
+            () = sql.run(statement) => panic!("{statement} has ended"),
+            () = other.wait_for(active, &["1"]) => {}
+        }
+
+        drop(sql);
+        other.wait_for(active, &["0"]).await;
+    }
+}
+
+#[tokio::test]
 async fn idle_session_gets_termination_reason() {
     let node = ServerNode::start();
     let mut client = RawClient::connect(node.sql_port());

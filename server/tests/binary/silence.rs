@@ -133,7 +133,7 @@ async fn write_until_stopped(port: u16) {
 /// A client that ignores errors and keeps adding entries to the Raft log.
 async fn define_until_stopped(port: u16, client: usize) {
     let sql = SqlClient::connect(port).await;
-    for number in 0_u64.. {
+    for number in 0..u64::MAX {
         // During the election statements may fail.
         let _ = sql.client.batch_execute(&format!("CREATE SCHEMA s{client}_{number}")).await;
         tokio::time::sleep(Duration::from_millis(50)).await;

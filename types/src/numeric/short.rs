@@ -305,7 +305,7 @@ fn divide_to_nearest(dividend: u128, mut shift: u32, divisor: u128) -> Option<u1
 #[inline(always)]
 fn count_digits(size: u128) -> u32 {
     // 1233 / 4096 is just below log10 2.
-    let at_least = ((u128::BITS - size.leading_zeros()) * 1233) >> 12;
+    let at_least = (size.bit_width() * 1233) >> 12;
     at_least + u32::from(size >= POWERS[at_least as usize])
 }
 

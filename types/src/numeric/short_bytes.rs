@@ -229,6 +229,10 @@ fn decode_words(column: &[u8], value: Range<usize>) -> Option<ShortNumeric> {
         }
     }
 
+    if count == 0 {
+        return None;
+    }
+
     let ends_with_zero = (window[count] ^ mask) % 10 == 1;
     let (scale, shift) = find_scale(count, exponent, ends_with_zero, count_zeros(bytes.get(count + 2..)?)?);
     ShortNumeric::of_size(mask != 0, shift_pairs(paired, shift)?, scale)

@@ -147,7 +147,7 @@ impl RegexNode {
             RegexNodeKind::Sequence(nodes) => all(nodes)?.concat(),
             RegexNodeKind::Choice(nodes) => format!("(?:{})", all(nodes)?.join("|")),
             RegexNodeKind::Repeat(inner, RepeatBounds { min, max }) => {
-                let max = max.map(|max| max.to_string()).unwrap_or_default();
+                let max = max.map_or_default(|max| max.to_string());
                 let lazy = if self.prefers == Some(LengthPreference::Shortest) { "?" } else { "" };
                 format!("(?:{}){{{min},{max}}}{lazy}", inner.crate_syntax()?)
             }

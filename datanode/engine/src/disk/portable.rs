@@ -3,7 +3,6 @@
 
 use std::fs::{self, File};
 use std::io;
-use std::os::fd::AsRawFd;
 use std::os::unix::fs::{FileExt, OpenOptionsExt};
 use std::path::{Path, PathBuf};
 use std::rc::Rc;
@@ -112,7 +111,7 @@ fn open_file(path: &Path, create: bool, is_direct: bool) -> io::Result<File> {
     if !is_direct {
         // Recovery and the scrub must read the disk: after a failed sync, cached pages may differ from it. A file
         // system that refuses the advice offers no other way.
-        let _ = posix_fadvise(file.as_raw_fd(), 0, 0, PosixFadviseAdvice::POSIX_FADV_DONTNEED);
+        let _ = posix_fadvise(&file, 0, 0, PosixFadviseAdvice::POSIX_FADV_DONTNEED);
     }
     Ok(file)
 }

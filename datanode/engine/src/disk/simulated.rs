@@ -738,7 +738,7 @@ impl DiskFile for SimulatedFile {
             return Err(DiskError::of("read", &self.path, failed()));
         }
         let contents = self.contents.borrow();
-        let start = usize::try_from(position).map_or(usize::MAX, |start| start).min(contents.bytes.len());
+        let start = usize::try_from(position).unwrap_or(usize::MAX).min(contents.bytes.len());
         let end = start.saturating_add(length).min(contents.bytes.len());
         self.disk.0.borrow_mut().bytes_read += (end - start) as u64;
         Ok(ReadBuffer::Heap(contents.bytes[start..end].to_vec()))

@@ -1,5 +1,7 @@
 //! Promises of the replica's core, case by case.
 
+use std::assert_matches;
+
 use meridian_proto::schema::TableSchema;
 use meridian_proto::{CommandId, ProducerId, Sequence, TableId, TransactionId};
 
@@ -137,8 +139,8 @@ fn nothing_is_served_before_the_epoch_is_durable() {
     let mut replica = replica();
     appended(open(&mut replica, Epoch(4), 1, 10));
     let newer = ReplicaWrite { epoch: Epoch(4), ..write(1, 0, WriteMode::OnePhase) };
-    assert!(matches!(replica.insert(&newer), Err(Rejection::NotPrimary { .. })));
-    assert!(matches!(replica.insert(&write(1, 0, WriteMode::OnePhase)), Err(Rejection::StaleEpoch { .. })));
+    assert_matches!(replica.insert(&newer), Err(Rejection::NotPrimary { .. }));
+    assert_matches!(replica.insert(&write(1, 0, WriteMode::OnePhase)), Err(Rejection::StaleEpoch { .. }));
     sync(&mut replica);
     appended(replica.insert(&newer));
 }
@@ -149,7 +151,7 @@ fn a_restarted_replica_serves_nothing_before_promotion() {
     appended(before.insert(&write(1, 0, WriteMode::OnePhase)));
     sync(&mut before);
     let mut replica = Replica::new(CHUNK, NodeId(1), ReplicaLimits::default(), EPOCH, before.state);
-    assert!(matches!(replica.begin_read(EPOCH, Ts(1)), Err(Rejection::NotPrimary { .. })));
+    assert_matches!(replica.begin_read(EPOCH, Ts(1)), Err(Rejection::NotPrimary { .. }));
     appended(open(&mut replica, Epoch(4), 1, 99));
     sync(&mut replica);
     let next = ReplicaWrite { epoch: Epoch(4), ..write(2, 0, WriteMode::OnePhase) };
@@ -184,8 +186,8 @@ fn below_the_low_water_mark_the_outcome_is_unknown() {
     appended(replica.insert(&write(1, 0, WriteMode::OnePhase)));
     appended(replica.insert(&ReplicaWrite { resolved: below(5), ..write(5, 0, WriteMode::OnePhase) }));
     sync(&mut replica);
-    assert!(matches!(replica.insert(&write(1, 0, WriteMode::OnePhase)), Err(Rejection::OutcomeUnknown(_))));
-    assert!(matches!(replica.outcome(&question(1, 0)), Err(Rejection::OutcomeUnknown(_))));
+    assert_matches!(replica.insert(&write(1, 0, WriteMode::OnePhase)), Err(Rejection::OutcomeUnknown(_)));
+    assert_matches!(replica.outcome(&question(1, 0)), Err(Rejection::OutcomeUnknown(_)));
     assert_eq!(replica.state().ended.len(), 1, "resolved transactions are forgotten");
 }
 
@@ -239,8 +241,8 @@ fn only_the_record_chunk_decides_and_only_participants_resolve() {
     appended(replica.insert(&write_intent(1, 0, OTHER)));
     appended(replica.insert(&write_intent(2, 0, CHUNK)));
     sync(&mut replica);
-    assert!(matches!(replica.decide(&decide(1, true, 1)), Err(Rejection::Protocol(_))));
-    assert!(matches!(replica.resolve(&resolve(2, Some(50))), Err(Rejection::Protocol(_))));
+    assert_matches!(replica.decide(&decide(1, true, 1)), Err(Rejection::Protocol(_)));
+    assert_matches!(replica.resolve(&resolve(2, Some(50))), Err(Rejection::Protocol(_)));
     assert!(matches!(replica.resolve(&resolve(3, Some(50))), Err(Rejection::Protocol(_))), "no intent here");
 }
 
@@ -294,8 +296,8 @@ fn an_abort_is_logged_without_an_intent() {
     appended(replica.resolve(&resolve(1, None)));
     sync(&mut replica);
     assert_eq!(replica.resolve(&resolve(1, None)), Ok(ReplicaReply::Done(())));
-    assert!(matches!(replica.insert(&write_intent(1, 0, OTHER)), Err(Rejection::Aborted(_))));
-    assert!(matches!(replica.resolve(&resolve(1, Some(9))), Err(Rejection::Protocol(_))));
+    assert_matches!(replica.insert(&write_intent(1, 0, OTHER)), Err(Rejection::Aborted(_)));
+    assert_matches!(replica.resolve(&resolve(1, Some(9))), Err(Rejection::Protocol(_)));
 }
 
 #[test]

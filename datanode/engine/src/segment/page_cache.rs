@@ -409,6 +409,7 @@ fn places(key: u64) -> impl Iterator<Item = usize> {
 
 #[cfg(test)]
 mod tests {
+
     use super::*;
 
     const PAGE_BYTES: usize = 1000;

@@ -23,7 +23,7 @@ use futures::executor::block_on;
 use meridian_proto::ids::{ChunkId, ClusterId, ColumnId, SchemaVersion, SegmentId, TableId};
 use meridian_proto::schema::{Column, TableSchema};
 use meridian_proto::types::SqlType;
-use rand::Rng;
+use rand::RngExt;
 use rand_chacha::ChaCha8Rng;
 
 use super::reader::RowGroupCommits;

@@ -24,7 +24,7 @@ const KEPT_PART: usize = 8;
 impl<D: Disk> Inner<D> {
     /// Whether the chunk's deleted rows, whose history has passed, may stay for now.
     pub(super) fn may_defer_purge(&self, state: &ChunkState<D>, now: Instant) -> bool {
-        let waited = state.timers.purge_deferred_since.map(|since| now - since).unwrap_or_default();
+        let waited = state.timers.purge_deferred_since.map_or_default(|since| now - since);
         let has_room = self.tombstone_bytes() < self.options.tombstone_bytes_max / KEPT_PART
             && state.replica.state().tombstone_bytes < KEPT_BYTES_MAX;
         // Rounds purge the tier, by the marker that a deferral would reset (R39).

@@ -196,7 +196,7 @@ fn with_smaller_between(runs: &[RunFacts], window: &[usize], limits: CompactionL
 
 #[cfg(test)]
 mod tests {
-    use rand::{Rng, SeedableRng};
+    use rand::{RngExt, SeedableRng};
     use rand_chacha::ChaCha8Rng;
 
     use super::*;

@@ -693,7 +693,7 @@ mod tests {
 
     #[test]
     fn buckets_are_found_again_in_any_order() {
-        use rand::{Rng, SeedableRng};
+        use rand::{RngExt, SeedableRng};
         for seed in 0..50 {
             let mut random = rand_chacha::ChaCha8Rng::seed_from_u64(seed);
             let mut groups = BucketGroups::new(&[BucketMeasure::Rows], false);

@@ -13,7 +13,7 @@ use futures::channel::oneshot;
 use futures::future::{Either, select};
 use meridian_engine::pace::executor::{TaskQueue, sleep};
 use meridian_proto::{NodeId, Rejection};
-use rand::{Rng, SeedableRng};
+use rand::{RngExt, SeedableRng};
 use rand_chacha::ChaCha8Rng;
 
 /// Address of the meta group.

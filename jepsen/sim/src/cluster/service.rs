@@ -140,7 +140,7 @@ impl SimNode {
         if self.cluster().has(ClusterBug::ProofWithoutFence) {
             write.schema_version = chunk.replica.state().schema_version;
         }
-        chunk.replica.write(&write, row.map(SimRow::added).unwrap_or_default())
+        chunk.replica.write(&write, row.map_or_default(SimRow::added))
     }
 
     pub async fn lock(self: Rc<Self>, route: SimRoute, transaction: TransactionId, key: u8) -> Result<u64, Rejection> {

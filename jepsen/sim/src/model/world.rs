@@ -11,7 +11,7 @@ use meridian_proto::replicas::ReplicaSet;
 use meridian_proto::{
     ChunkId, ClusterId, Epoch, NodeId, ProducerId, Rejection, SegmentId, Sequence, TableId, TransactionId, Ts,
 };
-use rand::{Rng, SeedableRng};
+use rand::{RngExt, SeedableRng};
 use rand_chacha::ChaCha8Rng;
 
 use super::archived::ModelArchive;

@@ -7,7 +7,7 @@ use meridian_proto::replicas::{InSyncProposal, LogEnd};
 use meridian_proto::slot::shard_of;
 use meridian_proto::{Lsn, TimeUs, wire};
 use rand::seq::IndexedRandom;
-use rand::{Rng, SeedableRng};
+use rand::{RngExt, SeedableRng};
 use rand_chacha::ChaCha8Rng;
 
 use super::*;

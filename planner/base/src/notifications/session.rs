@@ -186,7 +186,7 @@ impl SessionNotifications {
 
     /// Takes the next notifications for the client.
     pub fn take(&self, bytes_max: usize) -> Vec<Notification> {
-        self.listener().map(|(pid, _)| self.broker.state().listeners.take(*pid, bytes_max)).unwrap_or_default()
+        self.listener().map_or_default(|(pid, _)| self.broker.state().listeners.take(*pid, bytes_max))
     }
 
     /// Returns when there may be a notification to take.

@@ -88,8 +88,10 @@ impl Binder<'_> {
             Syntax::IsDistinctFrom(left, right) => self.is_distinct(left, right),
             Syntax::IsNotDistinctFrom(left, right) => self.is_distinct(left, right).map(not),
             Syntax::Between { expr, negated, low, high } => self.between(expr, [low, high], *negated),
-            Syntax::InList { expr, list, negated } => self.in_list(expr, list, *negated),
-            Syntax::InSubquery { expr, subquery, negated } => {
+            Syntax::In { expr, target: ast::InTarget::List(list), negated, global: false } => {
+                self.in_list(expr, list, *negated)
+            }
+            Syntax::In { expr, target: ast::InTarget::Subquery(subquery), negated, global: false } => {
                 let value = self.expr(expr)?;
                 self.quantified_query(if *negated { "<>" } else { "=" }, value, subquery, *negated)
             }

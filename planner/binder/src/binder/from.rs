@@ -3,8 +3,9 @@
 use std::sync::Arc;
 
 use meridian_planner_base::error::SqlError;
-use meridian_planner_syntax::extra_nodes::{is_only, seed_of};
+use meridian_planner_syntax::extra_nodes::seed_of;
 use meridian_planner_syntax::name::{QualifiedName, object_name};
+use meridian_planner_syntax::trees::is_only;
 use meridian_proto::sqlstate::{INVALID_OBJECT_DEFINITION, UNDEFINED_TABLE, WRONG_OBJECT_TYPE};
 use sqlparser::ast::{self, TableFactor};
 
@@ -54,7 +55,8 @@ impl Binder<'_> {
                 partitions: _,
                 json_path: _,
                 sample: _,
-                index_hints: _,
+                index_directives: _,
+                inheritance: _,
             }
             | TableFactor::Function { name, args, alias, with_ordinality, lateral: _ } => self.function_in_from(
                 name,
@@ -77,7 +79,8 @@ impl Binder<'_> {
                 with_ordinality: _,
                 partitions: _,
                 json_path: _,
-                index_hints: _,
+                index_directives: _,
+                inheritance: _,
             } => {
                 let found = self.named_relation(&object_name(name)?, is_only(factor), sample.as_ref());
                 let is_missing = found.as_ref().is_err_and(|error| error.sqlstate == UNDEFINED_TABLE);

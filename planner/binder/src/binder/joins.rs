@@ -1,7 +1,6 @@
 //! Joins, and the columns that USING and NATURAL merge.
 
 use meridian_planner_base::error::SqlError;
-use meridian_planner_syntax::extra_nodes::split_using;
 use meridian_planner_syntax::name::{identifier, object_name};
 use meridian_proto::sqlstate::{AMBIGUOUS_COLUMN, DUPLICATE_COLUMN, UNDEFINED_COLUMN};
 use sqlparser::ast::{self, JoinConstraint, JoinOperator};
@@ -46,8 +45,11 @@ impl Binder<'_> {
         let condition = match constraint {
             JoinConstraint::None => None,
             JoinConstraint::On(written) => Some(on(written)?),
-            JoinConstraint::Using(names) => self.merge(&kind, [first, middle], Some(names))?,
-            JoinConstraint::Natural => self.merge(&kind, [first, middle], None)?,
+            JoinConstraint::Using(names) => self.merge(&kind, [first, middle], Some(names), None)?,
+            JoinConstraint::UsingAlias(names, alias) => {
+                self.merge(&kind, [first, middle], Some(names), Some(identifier(alias)))?
+            }
+            JoinConstraint::Natural => self.merge(&kind, [first, middle], None, None)?,
         };
         match kind {
             JoinKind::LeftSemi | JoinKind::LeftAnti => self.keep_side(first..middle, first),
@@ -75,14 +77,15 @@ impl Binder<'_> {
         kind: &JoinKind,
         [first, middle]: [usize; 2],
         names: Option<&Vec<ast::ObjectName>>,
+        alias: Option<String>,
     ) -> Result<Option<BoundExpr>> {
         let items = &self.level().items;
         let (mut left, mut right) = (shown(&items[first..middle]), shown(&items[middle..]));
-        let (names, alias) = match names {
+        let names = match names {
             Some(names) => listed(names)?,
             None => {
                 let common = left.iter().filter(|(name, _)| right.iter().any(|(other, _)| other == name));
-                (common.map(|(name, _)| name.clone()).collect(), None)
+                common.map(|(name, _)| name.clone()).collect()
             }
         };
         let (mut merged, mut terms) = (Columns::new(), Vec::new());
@@ -140,9 +143,8 @@ fn shown(items: &[ScopeItem]) -> Columns {
     items.iter().filter(|item| item.shows_columns).flat_map(|item| item.columns.iter().cloned()).collect()
 }
 
-/// The columns of USING, and its alias.
-fn listed(written: &[ast::ObjectName]) -> Result<(Vec<String>, Option<String>)> {
-    let (columns, alias) = split_using(written);
+/// The columns of USING.
+fn listed(columns: &[ast::ObjectName]) -> Result<Vec<String>> {
     let mut names = Vec::new();
     for column in columns {
         let name = object_name(column)?.name;
@@ -152,7 +154,7 @@ fn listed(written: &[ast::ObjectName]) -> Result<(Vec<String>, Option<String>)> 
         }
         names.push(name);
     }
-    Ok((names, alias.map(identifier)))
+    Ok(names)
 }
 
 fn take(columns: &mut Columns, name: &str, side: &str) -> Result<BoundExpr> {

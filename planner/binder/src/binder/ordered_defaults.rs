@@ -31,7 +31,7 @@ impl Binder<'_> {
         let mut defaults = Vec::new();
         for position in positions {
             let default = self.default_of(&table.schema.columns[position])?;
-            let own = default.as_ref().map(StateAccess::within).unwrap_or_default();
+            let own = default.as_ref().map_or_default(StateAccess::within);
             defaults.extend((!own.is_empty()).then(|| NewValue::whole(position, default)));
             accesses.extend(own);
         }

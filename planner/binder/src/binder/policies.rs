@@ -239,7 +239,7 @@ impl PolicyTerm {
 
     fn into_check(self, table: &Table, rows: PolicyRows) -> PolicyCheck {
         let row = if rows == PolicyRows::Matched { "target" } else { "new" };
-        let name = self.name.map(|name| format!(" \"{name}\"")).unwrap_or_default();
+        let name = self.name.map_or_default(|name| format!(" \"{name}\""));
         let clause = if rows == PolicyRows::New { "" } else { " (USING expression)" };
         let violation =
             format!("{row} row violates row-level security policy{name}{clause} for table \"{}\"", table.name);

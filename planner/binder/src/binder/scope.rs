@@ -118,7 +118,7 @@ impl Binder<'_> {
         checkpoint();
         self.levels.push(QueryLevel::default());
         let built = deeper(|| build(self));
-        let query = self.levels.pop().map(|level| level.query).unwrap_or_default();
+        let query = self.levels.pop().map_or_default(|level| level.query);
         built?;
         Ok(with_volatility(query))
     }

@@ -151,7 +151,7 @@ impl Binder<'_> {
 
     pub(super) fn target_access(&mut self) -> TableAccess {
         let state = self.state();
-        let views = state.written_view.as_ref().map(|view| view.path()).unwrap_or_default();
+        let views = state.written_view.as_ref().map_or_default(|view| view.path());
         TableAccess { within: None, views, is_read: state.reads_target, columns: state.column_uses.clone() }
     }
 

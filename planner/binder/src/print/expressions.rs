@@ -94,7 +94,7 @@ impl<'a> Printer<'a> {
             }
             ExprKind::Slice(parts) => {
                 let mut text = self.container(&parts[0]);
-                for pair in parts[1..].chunks_exact(2) {
+                for pair in parts[1..].as_chunks::<2>().0 {
                     let [first, last] = [0, 1].map(|end| self.slice_bound(&pair[end], OMITTED_BOUNDS[end]));
                     text += &format!("[{first}:{last}]");
                 }

@@ -321,7 +321,7 @@ impl Datum {
 
 /// The fields of a record in PostgreSQL's text form, as strings.
 pub fn record_fields(text: &str) -> Option<Vec<Datum>> {
-    let mut letters = text.strip_prefix('(')?.strip_suffix(')')?.chars().peekable();
+    let mut letters = text.strip_circumfix('(', ')')?.chars().peekable();
     let (mut fields, mut field, mut is_quoted) = (Vec::new(), None::<String>, false);
     while let Some(letter) = letters.next() {
         match letter {

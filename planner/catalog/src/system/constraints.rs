@@ -348,7 +348,7 @@ fn table_constraint(database: &str, held: &ConstraintInTable) -> Option<NamedRow
         ConstraintKind::Foreign(_) => "FOREIGN KEY",
         ConstraintKind::Index(_) => return None,
     };
-    let timing = held.constraint.foreign().map(|foreign| foreign.timing).unwrap_or_default();
+    let timing = held.constraint.foreign().map_or_default(|foreign| foreign.timing);
     let mut row = constraint_of_table(database, held.table, &held.constraint.name, kind, timing);
     if let Some(key) = held.constraint.key().filter(|key| !key.is_primary) {
         row.push(("nulls_distinct", yes_or_no(!key.nulls_equal).into()));

@@ -142,7 +142,7 @@ fn of_defaults(objects: &StatementObjects) -> Vec<NamedRow> {
     let mut rows = Vec::new();
     for table in of_statement(&objects.catalog) {
         for column in &table.columns {
-            let named = column.default.as_ref().map(|text| named_by(objects, text)).unwrap_or_default();
+            let named = column.default.as_ref().map_or_default(|text| named_by(objects, text));
             if !named.is_empty() {
                 let oid = default_oid(&table, column);
                 rows.push(dependency(PG_ATTRDEF, oid, table.oid, "a"));

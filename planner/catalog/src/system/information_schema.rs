@@ -313,7 +313,7 @@ pub(super) fn described(catalog: &StatementCatalog, column: &ColumnRow, below: O
         ("numeric_scale", scale.into()),
     ];
     let collation = column.collation.as_ref().filter(|collation| !collation.is_default());
-    let collation = collation.map(|collation| collations::named(catalog, collation)).unwrap_or_default();
+    let collation = collation.map_or_default(|collation| collations::named(catalog, collation));
     [named(data_type, schema, name), limits, collation].concat()
 }
 

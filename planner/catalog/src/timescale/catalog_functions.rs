@@ -315,7 +315,7 @@ fn record_text(row: &[ScalarValue]) -> Result<String, SqlError> {
     let field = |value: &ScalarValue| -> Result<String, SqlError> {
         let sql_type = SqlType::of_arrow(&value.data_type()).unwrap_or(SqlType::Text);
         let text = to_text(&sql_type, &value.to_array()?, 0, &FormatSettings::default());
-        Ok(text.as_deref().map(record_field).unwrap_or_default())
+        Ok(text.as_deref().map_or_default(record_field))
     };
     Ok(format!("({})", row.iter().map(field).collect::<Result<Vec<_>, _>>()?.join(",")))
 }

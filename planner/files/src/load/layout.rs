@@ -152,12 +152,7 @@ impl TextLayout {
             let is_key = rows.iter().flat_map(JsonObject::keys).any(|key| sql_name(key) == name);
             !is_key && options.table_columns.iter().any(|(own, _)| *own == name)
         };
-        Ok(options
-            .time_column
-            .iter()
-            .cloned()
-            .chain(rows.first().map(find_time_paths).unwrap_or_default())
-            .find(is_wanted))
+        Ok(options.time_column.iter().cloned().chain(rows.first().map_or_default(find_time_paths)).find(is_wanted))
     }
 
     fn detect_delimited(input: &InputFile, encoding: &'static Encoding, options: &LoadOptions) -> io::Result<Self> {

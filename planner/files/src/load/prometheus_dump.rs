@@ -47,7 +47,7 @@ pub(super) fn for_samples(mut text: TextReader, mut visit: impl FnMut(&TextRecor
 fn read_sample(line: &str, record: &mut TextRecord) -> Option<()> {
     let (rest, time_ms) = line.rsplit_once(' ')?;
     let (labels, value) = rest.rsplit_once(' ')?;
-    let mut labels = parse_labels(labels.strip_prefix('{')?.strip_suffix('}')?)?;
+    let mut labels = parse_labels(labels.strip_circumfix('{', '}')?)?;
     let name = labels.remove(NAME_LABEL)?;
 
     record.push(time_ms.as_bytes(), CellKind::Untyped);

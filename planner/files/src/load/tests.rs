@@ -6,7 +6,7 @@ use arrow::array::RecordBatch;
 use meridian_pgtypes::copy::{CopyDecoder, CopyFormat, CopyOptions};
 use rand::rngs::StdRng;
 use rand::seq::IndexedRandom;
-use rand::{Rng, SeedableRng};
+use rand::{RngExt, SeedableRng};
 
 use super::layout::TextLayout;
 use super::numbers::{ShortNumber, is_code, split_plain};

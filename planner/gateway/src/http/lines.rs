@@ -305,7 +305,7 @@ fn end_of_line(text: &[u8], from: usize) -> usize {
 #[cfg(test)]
 mod tests {
     use rand::rngs::StdRng;
-    use rand::{Rng, SeedableRng};
+    use rand::{RngExt, SeedableRng};
 
     use super::*;
 

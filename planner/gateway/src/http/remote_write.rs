@@ -275,7 +275,7 @@ mod tests {
     use meridian_pgtypes::FormatSettings;
     use prost::encoding::{bytes, double, int64};
     use rand::rngs::StdRng;
-    use rand::{Rng, SeedableRng};
+    use rand::{RngExt, SeedableRng};
 
     use super::*;
     use meridian_planner_files::import::from_strings;

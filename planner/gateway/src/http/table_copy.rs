@@ -106,5 +106,5 @@ fn new_id(table: &Table, old: ColumnId) -> ColumnId {
 }
 
 fn name_of(table: &Table, id: ColumnId) -> String {
-    table.schema.column(id).map(|column| column.name.clone()).unwrap_or_default()
+    table.schema.column(id).map_or_default(|column| column.name.clone())
 }

@@ -22,7 +22,7 @@ use meridian_planner_base::supervision::StatementSupervision;
 use meridian_proto::sqlstate::{QUERY_CANCELED, TRANSACTION_RESOLUTION_UNKNOWN};
 use meridian_proto::{NodeId, wire};
 use parking_lot::Mutex;
-use rand::RngCore;
+use rand::Rng;
 use subtle::ConstantTimeEq;
 use tokio::time::{Instant, sleep_until};
 use tokio_util::sync::CancellationToken;
@@ -216,7 +216,7 @@ impl StatementGuard {
         let work = pin!(work);
         let mut work = pin!(self.supervise(work));
         // Unconstrained, because `work` is polled first and may use up the task's cooperative budget. The timer would
-        // then never fire.
+        // then never fire, and a client that leaves would go unnoticed.
         let mut timeout = pin!(tokio::task::unconstrained(self.timeout()));
         loop {
             let stopped = self.stop.token.is_cancelled();
@@ -224,7 +224,9 @@ impl StatementGuard {
                 biased;
                 done = &mut work => return done,
                 () = &mut timeout, if !stopped => { self.stop.trigger(CancelCause::Timeout); }
-                () = wire.watch(), if !wire.is_closed() => { self.stop.trigger(CancelCause::Disconnect); }
+                () = tokio::task::unconstrained(wire.watch()), if !wire.is_closed() => {
+                    self.stop.trigger(CancelCause::Disconnect);
+                }
             }
         }
     }

@@ -1,5 +1,5 @@
-//! Messages from the client. They are parsed here and not by pgwire, whose decoders trust the counts within a message
-//! and panic for a truncated Bind. Here every read is checked, and an invalid message gives 08P01.
+//! Messages from the client. They are parsed here and not by pgwire, whose decoders accept invalid UTF-8, unterminated
+//! strings and surplus bytes. Here every read is checked, and an invalid message gives 08P01.
 
 use bytes::Bytes;
 use meridian_pgtypes::TextEncoding;

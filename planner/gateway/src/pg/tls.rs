@@ -70,6 +70,7 @@ impl ServerCertificate {
 fn load(certificate: &Path, key: &Path, authority: Option<&Path>) -> Result<LoadedCertificate, String> {
     let chain = read_chain(certificate)?;
     let binding = Arc::new(binding(&chain[0]));
+    #[expect(deprecated, reason = "the provider with post-quantum keys brings a second library of cryptography")]
     let provider = Arc::new(rustls::crypto::ring::default_provider());
     // The access rules decide whether a client needs a certificate.
     let verifier = match authority {

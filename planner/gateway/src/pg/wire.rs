@@ -447,6 +447,8 @@ impl ClientSocket {
 
 #[cfg(test)]
 mod tests {
+    use std::assert_matches;
+
     use tokio::net::TcpListener;
 
     use super::*;
@@ -507,7 +509,7 @@ mod tests {
         assert_eq!((first.kind, &first.body[..]), (b'Q', &b"SELECT 1\0"[..]));
         assert_eq!(wire.next_frame().await.unwrap().kind, b'S');
         drop(sender.await.unwrap());
-        assert!(matches!(wire.next_frame().await, Err(ConnectionEnd::Closed)));
+        assert_matches!(wire.next_frame().await, Err(ConnectionEnd::Closed));
     }
 
     #[tokio::test]
@@ -561,7 +563,7 @@ mod tests {
         let (mut wire, mut client) = pair().await;
         client.write_all(b"Q\0\0\0\x20SELECT").await.unwrap();
         drop(client);
-        assert!(matches!(wire.next_frame().await, Err(ConnectionEnd::Closed)));
+        assert_matches!(wire.next_frame().await, Err(ConnectionEnd::Closed));
     }
 
     #[tokio::test]
@@ -613,6 +615,6 @@ mod tests {
         wire.watch().await;
         assert!(wire.is_closed());
         assert_eq!(wire.next_frame().await.unwrap().kind, b'S');
-        assert!(matches!(wire.next_frame().await, Err(ConnectionEnd::Closed)));
+        assert_matches!(wire.next_frame().await, Err(ConnectionEnd::Closed));
     }
 }

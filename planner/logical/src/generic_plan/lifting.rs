@@ -160,7 +160,8 @@ impl VisitorMut for ConstantLifter<'_> {
                 partitions: _,
                 json_path: _,
                 sample: _,
-                index_hints: _,
+                index_directives: _,
+                inheritance: _,
             } => self.arguments(name, &mut list.args),
             _ => ControlFlow::Continue(()),
         }
@@ -243,7 +244,9 @@ impl ConstantLifter<'_> {
                 self.compared(low)?;
                 self.compared(high)
             }
-            ast::Expr::InList { expr, list, negated: _ } if self.is_column(expr) => {
+            ast::Expr::In { expr, target: ast::InTarget::List(list), negated: _, global: _ }
+                if self.is_column(expr) =>
+            {
                 // In a list that also has values of other types, a text is read as the common type of all. So it stays
                 // a constant.
                 let alike = list.iter().all(is_text) || !list.iter().any(is_text);

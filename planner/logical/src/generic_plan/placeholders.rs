@@ -41,5 +41,5 @@ pub(super) fn placeholder(number: usize, field: Field) -> Expr {
 }
 
 pub(super) fn number_in(id: &str) -> Option<usize> {
-    id.strip_prefix("plan_parameter")?.strip_suffix("()")?.parse().ok()
+    id.strip_circumfix("plan_parameter", "()")?.parse().ok()
 }

@@ -299,7 +299,7 @@ impl QueryLowering<'_> {
                 self.kernel(&call.function.name, vec![summary, text])
             }
             SpecialFunction::Denied => {
-                let relation = values[0].literal().map(ToString::to_string).unwrap_or_default();
+                let relation = values[0].literal().map_or_default(ToString::to_string);
                 Err(SqlError::new(INSUFFICIENT_PRIVILEGE, format!("permission denied for {relation}")))
             }
             SpecialFunction::Flatten => self.flattened(values.remove(0)),

@@ -1,5 +1,6 @@
 //! AND and OR evaluate their right side only where the left side does not decide: `b <> 0 AND a / b > 1` never divides
-//! by zero. DataFusion evaluates both sides for whole batches, and fails. So after all other optimizations, expressions
+//! by zero. DataFusion evaluates both sides for whole batches. After an error it evaluates the right side again without
+//! the decided rows, but it takes no NULL for decided, even in a filter. So after all other optimizations, expressions
 //! that may fail are put into a CASE, which is evaluated only for the rows that need it:
 //!
 //! ```text
@@ -381,10 +382,10 @@ mod tests {
 
     #[tokio::test]
     async fn datafusion_still_needs_this_module() -> datafusion::common::Result<()> {
-        let rows = datafusion::dataframe!("a" => [1, 4], "b" => [0, 2])?;
-        let query = rows.select([col("b").eq(lit(0)).or((col("a") / col("b")).gt(lit(1)))])?;
+        let rows = datafusion::dataframe!("k" => [None, Some(1)], "a" => [1, 4], "b" => [0, 2])?;
+        let query = rows.filter(col("k").gt(lit(0)).and((col("a") / col("b")).gt(lit(1))))?;
 
-        let error = query.collect().await.expect_err("decided rows are skipped: delete the guards of AND and OR");
+        let error = query.collect().await.expect_err("a NULL excludes its row: delete the guards of conditions");
         assert_eq!(meridian_planner_base::errors::translate(&error).sqlstate, "22012");
         Ok(())
     }

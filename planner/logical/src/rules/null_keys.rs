@@ -1,7 +1,7 @@
 //! Makes `IS NOT DISTINCT FROM` the key of a join only after all other rules.
 //!
-//! DataFusion notes once for a whole join whether NULL equals NULL. Its rules move keys between joins and add keys from
-//! WHERE without regard to that, so `=` would match NULLs, or `IS NOT DISTINCT FROM` would not.
+//! DataFusion notes once for a whole join whether NULL equals NULL. It adds keys from a join's condition without regard
+//! to that, so `=` would match NULLs.
 
 use datafusion::common::Result;
 use datafusion::common::tree_node::{Transformed, TransformedResult};
@@ -46,19 +46,27 @@ pub(crate) fn with_null_keys(plan: LogicalPlan, config: &dyn OptimizerConfig) ->
 
 #[cfg(test)]
 mod tests {
-    use datafusion::logical_expr::{Operator, binary_expr};
+    use datafusion::common::NullEquality;
+    use datafusion::logical_expr::LogicalPlanBuilder;
+    use datafusion::optimizer::OptimizerContext;
     use datafusion::prelude::{JoinType, col, dataframe};
 
-    #[tokio::test]
-    async fn datafusion_still_needs_this_module() -> datafusion::common::Result<()> {
-        let rows = dataframe!("k" => [Some(1), Some(2)], "v" => [Some(1), None])?;
-        let same_key = binary_expr(col("a.k"), Operator::IsNotDistinctFrom, col("b.k"));
-        let joined = rows.clone().alias("a")?.join_on(rows.alias("b")?, JoinType::Inner, [same_key])?;
-        assert_eq!(
-            joined.filter(col("a.v").eq(col("b.v")))?.count().await?,
-            2,
-            "one row is right: delete null_keys.rs"
-        );
+    use super::*;
+
+    #[test]
+    fn datafusion_still_needs_this_module() -> Result<()> {
+        let left = dataframe!("k" => [1], "v" => [1])?.into_unoptimized_plan();
+        let right = dataframe!("j" => [1], "w" => [1])?.alias("other")?.into_unoptimized_plan();
+        let keys = (vec!["k"], vec!["j"]);
+        let strict = col("v").eq(col("w"));
+        let plan = LogicalPlanBuilder::from(left)
+            .join_detailed(right, JoinType::Inner, keys, Some(strict), NullEquality::NullEqualsNull)?
+            .build()?;
+
+        let keyed = ExtractEquijoinPredicate.rewrite(plan, &OptimizerContext::new())?.data;
+        let LogicalPlan::Join(join) = keyed else { panic!("{keyed}") };
+        let matches_nulls = join.on.len() == 2 && join.null_equality == NullEquality::NullEqualsNull;
+        assert!(matches_nulls, "`=` matches no NULLs: delete null_keys.rs");
         Ok(())
     }
 }

@@ -276,7 +276,7 @@ pub(crate) fn write_interval(interval: IntervalMonthDayNano, out: &mut BytesMut)
 
 #[cfg(test)]
 mod tests {
-    use rand::{Rng, SeedableRng};
+    use rand::{RngExt, SeedableRng};
 
     use super::*;
 

@@ -186,7 +186,7 @@ mod tests {
     use arrow::array::{ArrayRef, Float64Array, TimestampMicrosecondArray};
     use bytes::BytesMut;
     use meridian_proto::SqlType;
-    use rand::{Rng, SeedableRng};
+    use rand::{RngExt, SeedableRng};
 
     use super::*;
     use crate::FormatSettings;

@@ -18,7 +18,7 @@ use meridian_proto::numeric::{BigNatural, Decimal, Numeric, encode};
 use meridian_proto::packed::PackedType;
 use meridian_proto::types::NUMERIC_UNLIMITED;
 use rand::rngs::StdRng;
-use rand::{Rng, RngCore, SeedableRng};
+use rand::{Rng, RngExt, SeedableRng};
 
 const ROWS: usize = 2000;
 
@@ -62,7 +62,7 @@ fn check_data_rows(sql_type: &SqlType, array: &ArrayRef, format: &FormatSettings
         for at in 0..COLUMNS {
             if at % 3 == 2 { values.binary_field(row, &mut expected) } else { values.text_field(row, &mut expected) }
         }
-        let head = [&[b'D'][..], &(expected.len() as u32 + 6).to_be_bytes(), &(COLUMNS as u16).to_be_bytes()].concat();
+        let head = [&b"D"[..], &(expected.len() as u32 + 6).to_be_bytes(), &(COLUMNS as u16).to_be_bytes()].concat();
         assert_eq!(written[..7], head, "{sql_type}");
         assert_eq!(written[7..], expected, "{sql_type} in row {row}");
     }

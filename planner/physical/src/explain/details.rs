@@ -349,7 +349,7 @@ fn displayed(plan: &Plan, sql: &ExprPrinter<'_>) -> Vec<(String, String)> {
     });
     let line = |(key, value): (&str, &str)| {
         let words = key.split('_').filter(|word| !word.is_empty()).map(|word| word[..1].to_uppercase() + &word[1..]);
-        let list = value.strip_prefix('[').and_then(|list| list.strip_suffix(']'));
+        let list = value.strip_circumfix('[', ']');
         (words.collect::<Vec<_>>().join(" "), sql.rewritten(list.unwrap_or(value), &exprs))
     };
     pairs(text).into_iter().map(line).collect()

@@ -88,7 +88,7 @@ impl ExplainDocument {
                 let span = |(first, last)| {
                     format!("time={:.3}..{:.3} ", milliseconds(first, loops), milliseconds(last, loops))
                 };
-                let times = times.filter(|_| self.has_times).map(span).unwrap_or_default();
+                let times = times.filter(|_| self.has_times).map_or_default(span);
                 write!(line, " (actual {times}rows={} loops={loops})", each_loop(rows, loops))
             }
         };

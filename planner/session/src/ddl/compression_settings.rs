@@ -160,7 +160,7 @@ impl DdlExecutor<'_> {
 /// Fills in the lists that a statement leaves out. A column that moves to the other list leaves its own.
 fn with_unchanged(change: CompressionChange, before: Option<&Compression>, table: &Table) -> CompressionChange {
     let Some(before) = before else { return change };
-    let name = |id| table.schema.column(id).map(|column| column.name.clone()).unwrap_or_default();
+    let name = |id| table.schema.column(id).map_or_default(|column| column.name.clone());
     let named =
         |by: &OrderBy| OrderByName { column: name(by.column), descending: by.descending, nulls_first: by.nulls_first };
     let segment_by = change.segment_by.unwrap_or_else(|| {

@@ -40,7 +40,7 @@ pub(crate) fn add_constraints(
         let constraint = constraint(table, spec, catalog)?;
         table.constraints.push(constraint);
     }
-    let primary = table.primary_key().map(|key| key.columns.clone()).unwrap_or_default();
+    let primary = table.primary_key().map_or_default(|key| key.columns.clone());
     table.schema.columns.iter_mut().for_each(|column| column.not_null |= primary.contains(&column.id));
     Ok(table.check_keys()?)
 }

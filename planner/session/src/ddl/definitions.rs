@@ -54,7 +54,7 @@ impl DdlExecutor<'_> {
         if !text.contains('\'') {
             return Ok(text.to_owned());
         }
-        let mut constants = self.bound_view(text, catalog).as_ref().map(relation_constants).unwrap_or_default();
+        let mut constants = self.bound_view(text, catalog).as_ref().map_or_default(relation_constants);
         constants
             .retain(|(_, text)| QualifiedName::parse(text).is_ok_and(|named| is_relation(&named, namespace, name)));
         replace_literals(text, &constants.into_iter().map(|(place, _)| (place, to.to_owned())).collect::<Vec<_>>())

@@ -171,7 +171,7 @@ fn not_empty(table: &Table) -> SqlError {
 }
 
 fn column_name(table: &Table, column: ColumnId) -> String {
-    table.schema.column(column).map(|column| column.name.clone()).unwrap_or_default()
+    table.schema.column(column).map_or_default(|column| column.name.clone())
 }
 
 /// Position of a column among all dimensions, from 0.

@@ -200,5 +200,5 @@ fn find_columns(object: &SchemaObject, catalog: &StatementCatalog) -> Result<Vec
 
 /// `bound` is `None` for a text that is invalid already.
 fn relabeled(text: &str, bound: Option<BoundQuery>, rename: LabelRename<'_>) -> Result<String, SqlError> {
-    replace_literals(text, &bound.map(|query| renamed_labels(&query, rename)).unwrap_or_default())
+    replace_literals(text, &bound.map_or_default(|query| renamed_labels(&query, rename)))
 }

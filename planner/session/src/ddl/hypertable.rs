@@ -236,7 +236,7 @@ impl DdlExecutor<'_> {
     fn adopt_dimensions(&mut self, table: &Table, view: &CatalogView) -> Result<(), SqlError> {
         let Some(stored) = view.table(table.id) else { return Ok(()) };
         let compression = table.hypertable().and_then(|hypertable| hypertable.compression.clone());
-        let declared = table.hypertable().map(|hypertable| hypertable.declared.clone()).unwrap_or_default();
+        let declared = table.hypertable().map_or_default(|hypertable| hypertable.declared.clone());
         let mut table = Table { kind: stored.kind.clone(), group: stored.group, ..table.clone() };
         table.schema.version = stored.schema.version;
         table.replication_factor = stored.replication_factor;

@@ -16,6 +16,7 @@ use meridian_planner_physical::remote_scan::RemoteScanExec;
 use meridian_planner_syntax::cacheable::CacheableStatement;
 use meridian_planner_syntax::statement::QueryStatement;
 use meridian_proto::catalog::{CatalogDelta, CatalogObject, CatalogObjectKey, Table};
+use meridian_proto::constraint::{Constraint, ConstraintKind, KeyConstraint};
 use meridian_proto::schema::Column;
 use meridian_proto::{CatalogVersion, ColumnId, SqlType};
 use tokio_util::sync::CancellationToken;
@@ -391,6 +392,33 @@ fn after(view: &CatalogView, changed: Vec<CatalogObject>, removed: Vec<CatalogOb
 
 fn table(view: &CatalogView, name: &str) -> Table {
     (**view.table_by_name("public", name).unwrap()).clone()
+}
+
+#[test]
+fn joins_by_unique_keys_are_compiled() {
+    let mut bench = QueryHarness::new();
+    let mut hosts = table(&bench.catalog.view, "hosts");
+    hosts.constraints.push(Constraint {
+        oid: 30_000,
+        name: "hosts_key".to_owned(),
+        columns: vec![hosts.schema.columns[0].id],
+        kind: ConstraintKind::Key(KeyConstraint::default()),
+    });
+    bench.catalog.view = after(&bench.catalog.view, vec![CatalogObject::Table(hosts)], vec![]);
+
+    for (join, is_compiled) in [
+        ("JOIN hosts b ON b.host = a.host", true),
+        ("LEFT JOIN hosts b ON b.host = a.host AND b.rack < a.rack", true),
+        ("JOIN hosts b ON b.rack = a.rack", false),
+    ] {
+        let sql = format!("SELECT a.rack, b.host FROM hosts a {join} WHERE a.host = 'host_3'");
+        let statement = statement_of(&sql).unwrap();
+        let request = plan_request(&bench, &statement, &[]);
+        let (_, template) = PlanTemplate::make(&request).unwrap();
+
+        assert_eq!(block_on(template.plan(&request)).unwrap().is::<KeyedJoinExec>(), is_compiled, "{sql}");
+        check_cached(&bench, &sql, &bench.rows_by_new_plan(&sql));
+    }
 }
 
 #[test]

@@ -32,7 +32,6 @@ impl Session {
     }
 
     /// Replaces such strings by the bytes of their binary form, in the columns that are sent in `binary`.
-    #[must_use]
     pub fn in_binary_form(&self, columns: &mut [OutputColumn], binary: &[bool], rows: RowStream) -> RowStream {
         let mut converted = Vec::new();
         for (position, (column, is_binary)) in columns.iter_mut().zip(binary).enumerate() {

@@ -129,7 +129,7 @@ impl RoutineExecutor<'_> {
     fn report_result(&mut self, node: Option<&str>, result: Result<ResultRows, SqlError>) -> Result<(), SqlError> {
         match (node, result) {
             (Some(node), Ok(rows)) => {
-                let tag = rows.tag.as_ref().map(CommandTag::to_string).unwrap_or_default();
+                let tag = rows.tag.as_ref().map_or_default(CommandTag::to_string);
                 self.session.notice("NOTICE", SUCCESSFUL_COMPLETION, format!("[{node}]: {tag}"));
             }
             (Some(node), Err(error)) => {
@@ -161,7 +161,7 @@ impl RoutineExecutor<'_> {
         };
         let (to_json, count) =
             (EmbeddedSql::expression("to_jsonb(r)"), if rows.columns.is_empty() { 0 } else { rows.count });
-        let tag = rows.tag.as_ref().map(CommandTag::to_string).unwrap_or_default();
+        let tag = rows.tag.as_ref().map_or_default(CommandTag::to_string);
         let mut returned = Vec::new();
         for row in 0..count.max(1) {
             let mut values = CallFrame::default();

@@ -1,6 +1,7 @@
 //! A query that is one call of a user's function with constants, which is how applications call functions that write.
 //! The statement awaits that call itself. Within a plan, the call would need a task and a blocked thread of its own.
 
+use std::any::Any;
 use std::sync::Arc;
 
 use arrow::array::RecordBatch;
@@ -24,7 +25,8 @@ pub(super) struct LoneCall<'a> {
 impl<'a> LoneCall<'a> {
     /// `None` for any other plan.
     pub(super) fn of(plan: &'a Arc<dyn ExecutionPlan>) -> Option<Self> {
-        let projection = plan.downcast_ref::<ProjectionExec>()?;
+        // DataFusion's downcast would look through an operator that wraps the projection, as for EXPLAIN ANALYZE.
+        let projection = (plan.as_ref() as &dyn Any).downcast_ref::<ProjectionExec>()?;
         let [only] = projection.expr() else { return None };
         let input = projection.input();
         if !input.is::<PlaceholderRowExec>() {

@@ -108,7 +108,7 @@ fn volatile_routines(code: RowRoutine<'_>, catalog: &StatementCatalog) -> Vec<u3
         RowRoutine::Trigger(function) => vec![function],
         RowRoutine::Routine(name) => routines_named(name, catalog),
         RowRoutine::Expression(text) => {
-            with_calls(&EmbeddedSql::expression(text).text, catalog).map(|(_, called)| called).unwrap_or_default()
+            with_calls(&EmbeddedSql::expression(text).text, catalog).map_or_default(|(_, called)| called)
         }
     };
     called.retain(|oid| catalog.callee_by_oid(*oid).is_ok_and(|callee| callee.routine.stability.is_none()));

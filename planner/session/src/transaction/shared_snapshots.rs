@@ -16,7 +16,7 @@ impl Session {
     pub(crate) fn note_snapshot(&self) {
         if let Some(present) = &self.registration {
             let kept = self.transaction.as_ref().and_then(|open| open.snapshot);
-            let time = self.past().map(|past| format!("-{:X}", past.time_entry.time.0)).unwrap_or_default();
+            let time = self.past().map_or_default(|past| format!("-{:X}", past.time_entry.time.0));
             present
                 .note_snapshot(kept.map(|(snapshot, version)| format!("{:016X}-{:08X}{time}", snapshot.0, version.0)));
         }

@@ -6,7 +6,6 @@ use sqlparser::tokenizer::Token;
 
 use super::stored_markers::USING_ALIAS;
 use super::{Parsed, Parser};
-use crate::extra_nodes::extra_part;
 use crate::keywords::begins_join;
 use crate::leniency::SyntaxExtension;
 
@@ -117,19 +116,32 @@ impl Parser<'_> {
             return Ok(None);
         }
 
-        let mut names = self.parenthesized_list(Self::using_column)?;
-        if self.eat_keyword(K::AS) {
-            names.push(ObjectName(vec![extra_part(self.column_name()?)]));
-        }
-        Ok(Some(JoinConstraint::Using(names)))
+        self.using().map(Some)
     }
 
-    fn using_column(&mut self) -> Parsed<ObjectName> {
-        let name = self.column_name()?;
-        if name.value == USING_ALIAS && self.eat(&Token::Period) {
-            return Ok(ObjectName(vec![extra_part(self.label()?)]));
+    /// `(columns) [AS alias]`. An earlier release stored the alias as the last item of the list.
+    fn using(&mut self) -> Parsed<JoinConstraint> {
+        let mut alias = None;
+        let items = self.parenthesized_list(|parser| {
+            if alias.is_some() {
+                return Err(parser.error());
+            }
+            let name = parser.column_name()?;
+            if name.value == USING_ALIAS && parser.eat(&Token::Period) {
+                alias = Some(parser.label()?);
+                return Ok(None);
+            }
+            Ok(Some(ObjectName::from(name)))
+        })?;
+        if alias.is_none() && self.eat_keyword(K::AS) {
+            alias = Some(self.column_name()?);
         }
-        Ok(name.into())
+
+        let columns = items.into_iter().flatten().collect();
+        Ok(match alias {
+            Some(alias) => JoinConstraint::UsingAlias(columns, alias),
+            None => JoinConstraint::Using(columns),
+        })
     }
 }
 

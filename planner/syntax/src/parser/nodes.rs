@@ -4,10 +4,8 @@ use sqlparser::ast::helpers::attached_token::AttachedToken;
 use sqlparser::ast::{
     CastKind, DataType, DuplicateTreatment, Expr, Function, FunctionArg, FunctionArgExpr, FunctionArgumentList,
     FunctionArguments, GroupByExpr, ObjectName, Query, Select, SelectFlavor, SetExpr, TableAlias, TableFactor,
-    TableFunctionArgs, TableSampleKind, With,
+    TableFunctionArgs, TableInheritance, TableSampleKind, With,
 };
-
-use crate::extra_nodes::only_hints;
 
 /// The parts of an item of FROM that has a name.
 #[derive(Default)]
@@ -26,14 +24,56 @@ impl NamedFactor {
             name,
             alias: self.alias,
             args: self.arguments.map(|args| TableFunctionArgs { args, settings: None }),
-            with_hints: if self.is_only { only_hints() } else { Vec::new() },
+            with_hints: Vec::new(),
             version: None,
             with_ordinality: self.with_ordinality,
             partitions: Vec::new(),
             json_path: None,
             sample: self.sample,
-            index_hints: Vec::new(),
+            index_directives: Vec::new(),
+            inheritance: self.is_only.then_some(TableInheritance::Only { parenthesized: false }),
         }
+    }
+}
+
+/// Whether a table is written with ONLY.
+#[must_use]
+pub fn is_only(factor: &TableFactor) -> bool {
+    let TableFactor::Table {
+        inheritance,
+        name: _,
+        alias: _,
+        args: _,
+        with_hints: _,
+        version: _,
+        with_ordinality: _,
+        partitions: _,
+        json_path: _,
+        sample: _,
+        index_directives: _,
+    } = factor
+    else {
+        return false;
+    };
+    matches!(inheritance, Some(TableInheritance::Only { parenthesized: _ }))
+}
+
+pub(crate) fn remove_only(factor: &mut TableFactor) {
+    if let TableFactor::Table {
+        inheritance,
+        name: _,
+        alias: _,
+        args: _,
+        with_hints: _,
+        version: _,
+        with_ordinality: _,
+        partitions: _,
+        json_path: _,
+        sample: _,
+        index_directives: _,
+    } = factor
+    {
+        *inheritance = None;
     }
 }
 

@@ -1,6 +1,6 @@
 //! The operators that are words: IS, BETWEEN, IN, LIKE and their kin, and ANY and ALL.
 
-use sqlparser::ast::{BinaryOperator, Expr, FunctionArguments, Ident, NormalizationForm, Value};
+use sqlparser::ast::{BinaryOperator, Expr, FunctionArguments, Ident, InTarget, NormalizationForm, Value};
 use sqlparser::keywords::Keyword as K;
 
 use super::expressions::{ExprReach, binary};
@@ -78,12 +78,12 @@ impl Parser<'_> {
             Expr::Tuple(list) => list,
             only if matches!(without_parentheses(&only), Expr::Subquery(_)) => {
                 let subquery = into_query(only).expect("the expression is a subquery");
-                return Ok(Expr::InSubquery { expr, subquery, negated });
+                return Ok(Expr::In { expr, target: InTarget::Subquery(subquery), negated, global: false });
             }
             Expr::Nested(only) => vec![*only],
             only => vec![only],
         };
-        Ok(Expr::InList { expr, list, negated })
+        Ok(Expr::In { expr, target: InTarget::List(list), negated, global: false })
     }
 
     fn between(&mut self, value: Expr, negated: bool, reach: ExprReach) -> Parsed<Expr> {

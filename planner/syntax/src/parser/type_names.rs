@@ -2,6 +2,7 @@
 
 use sqlparser::ast::{
     ArrayElemTypeDef, CharacterLength, DataType, DateTimeField, ExactNumberInfo, IntervalFields, TimezoneInfo,
+    TypeModifier,
 };
 use sqlparser::keywords::Keyword as K;
 use sqlparser::tokenizer::Token;
@@ -91,13 +92,13 @@ impl Parser<'_> {
         })
     }
 
-    fn modifier(&mut self) -> Parsed<String> {
+    fn modifier(&mut self) -> Parsed<TypeModifier> {
         if let Some(text) = self.string() {
-            return Ok(text);
+            return Ok(TypeModifier::String(text));
         }
         match self.token() {
-            Token::Word(_) => self.column_name().map(|name| name.to_string()),
-            _ => self.signed_integer().map(|number| number.to_string()),
+            Token::Word(_) => self.column_name().map(TypeModifier::Identifier),
+            _ => self.signed_integer().map(|number| TypeModifier::Number(number.to_string(), false)),
         }
     }
 

@@ -55,11 +55,13 @@ impl Parser<'_> {
             table,
             table_alias,
             columns,
+            by_name: false,
             overwrite: false,
             source,
             assignments: Vec::new(),
             partitioned: None,
             after_columns: Vec::new(),
+            overriding: None,
             has_table_keyword: false,
             on,
             returning: self.returning()?,
@@ -159,7 +161,8 @@ impl Parser<'_> {
         let conflict_target = if self.opens_at(0) {
             let parts = self.parenthesized_list(|parser| Ok(sql_text(&parser.index_element()?.value)))?;
             let condition = self.clause(&[K::WHERE], Self::expression)?;
-            Some(ConflictTarget::Columns(conflict_names(parts, condition.as_ref().map(sql_text))))
+            let columns = conflict_names(parts, condition.as_ref().map(sql_text));
+            Some(ConflictTarget::Columns { columns, predicate: None })
         } else {
             self.clause(&[K::ON, K::CONSTRAINT], Self::constraint_name)?.map(ConflictTarget::OnConstraint)
         };
@@ -200,6 +203,8 @@ impl Parser<'_> {
             or: None,
             order_by: Vec::new(),
             limit: None,
+            on_cluster: None,
+            settings: None,
         }))
     }
 
@@ -220,6 +225,8 @@ impl Parser<'_> {
             output: None,
             order_by: Vec::new(),
             limit: None,
+            on_cluster: None,
+            settings: None,
         }))
     }
 

@@ -47,7 +47,8 @@ impl ast::Visitor for Search<'_> {
                 partitions: _,
                 json_path: _,
                 sample: _,
-                index_hints: _,
+                index_directives: _,
+                inheritance: _,
             }
             | TableFactor::Function { name, lateral: _, args: _, with_ordinality: _, alias: _ } => self.check(name),
             _ => ControlFlow::Continue(()),

@@ -236,7 +236,7 @@ impl Parser<'_> {
             None => *is_loop,
         };
         if !self.around.iter().any(is_left) {
-            let named = label.map(|label| format!(" with label \"{label}\"")).unwrap_or_default();
+            let named = label.map_or_default(|label| format!(" with label \"{label}\""));
             return Err(syntax(format!("{word} cannot be used outside a loop{named}")));
         }
         Ok(PlStatement::Leave { continues, label, condition: clause(&mut self.cursor, "when", &[])? })

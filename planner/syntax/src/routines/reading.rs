@@ -46,7 +46,7 @@ pub(crate) fn spelling(token: &Token) -> String {
 
 /// The spelling of a later token; empty past the end.
 pub(crate) fn ahead(cursor: &TokenCursor, place: usize) -> String {
-    cursor.rest().get(place).map(|token| spelling(&token.token)).unwrap_or_default()
+    cursor.rest().get(place).map_or_default(|token| spelling(&token.token))
 }
 
 pub(crate) fn name(cursor: &mut TokenCursor) -> Result<QualifiedName, SqlError> {

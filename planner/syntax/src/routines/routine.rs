@@ -77,7 +77,7 @@ impl RoutineParameter {
             ParameterMode::InOut => "INOUT ",
             ParameterMode::Variadic => "VARIADIC ",
         };
-        let name = self.name.as_ref().map(|name| quote_identifier(name) + " ").unwrap_or_default();
+        let name = self.name.as_ref().map_or_default(|name| quote_identifier(name) + " ");
         let default = self.default.as_ref().filter(|_| with_default).map(|text| format!(" DEFAULT {text}"));
         format!("{mode}{name}{}{}", self.type_name, default.unwrap_or_default())
     }
@@ -237,7 +237,7 @@ impl RoutineDefinition {
             "reset" if cursor.eat_word("all") => self.settings.clear(),
             word @ ("set" | "reset") => {
                 let (prefix, name) = cursor.qualified()?;
-                let name = prefix.map(|prefix| prefix + ".").unwrap_or_default() + &name;
+                let name = prefix.map_or_default(|prefix| prefix + ".") + &name;
                 self.settings.retain(|(other, _)| !other.eq_ignore_ascii_case(&name));
                 if word == "set" {
                     self.settings.push((name, setting(cursor)?));

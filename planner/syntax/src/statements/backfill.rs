@@ -29,7 +29,8 @@ pub fn backfill_update(
         partitions: Vec::new(),
         json_path: None,
         sample: None,
-        index_hints: Vec::new(),
+        index_directives: Vec::new(),
+        inheritance: None,
     };
     let update = ast::Statement::Update(ast::Update {
         update_token: AttachedToken::empty(),
@@ -43,6 +44,8 @@ pub fn backfill_update(
         or: None,
         order_by: Vec::new(),
         limit: None,
+        on_cluster: None,
+        settings: None,
     });
     if writes_or_locks(&update) {
         return Err(SqlError::unsupported("cannot use subquery in transform expression"));

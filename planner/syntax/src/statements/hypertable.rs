@@ -26,7 +26,8 @@ pub fn lone_call_names(query: &ast::Query) -> [Option<&ast::ObjectName>; 2] {
                 partitions: _,
                 json_path: _,
                 sample: _,
-                index_hints: _,
+                index_directives: _,
+                inheritance: _,
             } = &from.relation =>
         {
             Some(name)

@@ -117,10 +117,11 @@ fn on_conflict(conflict: ast::OnConflict) -> Result<OnConflict, SqlError> {
     let ast::OnConflict { conflict_target, action } = conflict;
     let target = match conflict_target {
         None => ConflictTarget::Any,
-        Some(ast::ConflictTarget::Columns(names)) => {
-            let (parts, condition) = conflict_texts(names);
+        Some(ast::ConflictTarget::Columns { columns, predicate: None }) => {
+            let (parts, condition) = conflict_texts(columns);
             ConflictTarget::Parts(parts, condition)
         }
+        Some(ast::ConflictTarget::Columns { columns: _, predicate: Some(_) }) => return Err(foreign_form()),
         Some(ast::ConflictTarget::OnConstraint(name)) => ConflictTarget::Constraint(object_name(&name)?.name),
     };
     let update = match action {

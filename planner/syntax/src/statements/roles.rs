@@ -174,7 +174,7 @@ fn alter_role(cursor: &mut TokenCursor, is_group: bool) -> Result<Statement, Sql
     }
     let database = cursor.eat_words(&["in", "database"]).then(|| cursor.identifier()).transpose()?;
     if database.is_some() || cursor.is_word("set") || cursor.is_word("reset") {
-        return configure(cursor, Some(altered).filter(|_| !is_all), database, "ALTER ROLE");
+        return configure(cursor, if is_all { None } else { Some(altered) }, database, "ALTER ROLE");
     }
     Ok(statement(RoleStatement::Alter { role: altered, options: options(cursor)? }))
 }
@@ -421,6 +421,8 @@ fn check_kind(privileges: Option<Privileges>, targets: &GrantTargets) -> Result<
 
 #[cfg(test)]
 mod tests {
+    use std::assert_matches;
+
     use super::*;
     use crate::parse::parse;
 
@@ -495,13 +497,13 @@ mod tests {
         assert!(matches!(one("ALTER ROLE a SET search_path TO x, y"),
             RoleStatement::Configure(SettingChange { parameter: Some(name), value: Some(SetValue::Value(value)), .. })
             if name == "search_path" && value == "x, y"));
-        assert!(matches!(one("ALTER USER a RENAME TO b"), RoleStatement::Rename { .. }));
-        assert!(matches!(one("ALTER VIEW v OWNER TO a"), RoleStatement::Own { .. }));
+        assert_matches!(one("ALTER USER a RENAME TO b"), RoleStatement::Rename { .. });
+        assert_matches!(one("ALTER VIEW v OWNER TO a"), RoleStatement::Own { .. });
         assert!(matches!(
             one("ALTER DEFAULT PRIVILEGES FOR ROLE a IN SCHEMA s GRANT SELECT ON TABLES TO b"),
             RoleStatement::Defaults { creators, schemas, .. } if creators.len() == 1 && schemas == ["s"]
         ));
-        assert!(matches!(one("DROP OWNED BY a CASCADE"), RoleStatement::DropOwned { .. }));
-        assert!(matches!(one("REASSIGN OWNED BY a TO b"), RoleStatement::ReassignOwned { .. }));
+        assert_matches!(one("DROP OWNED BY a CASCADE"), RoleStatement::DropOwned { .. });
+        assert_matches!(one("REASSIGN OWNED BY a TO b"), RoleStatement::ReassignOwned { .. });
     }
 }

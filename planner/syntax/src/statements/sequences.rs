@@ -208,6 +208,9 @@ fn with_options(mut sequence: Sequence, options: &[SequenceOptions]) -> Result<S
             SequenceOptions::StartWith(value, _) => start = Some(number(value)?),
             SequenceOptions::Cycle(no) => sequence.cycles = !no,
             SequenceOptions::Cache(count) => note_cache(count),
+            SequenceOptions::DataType(_) | SequenceOptions::OwnedBy(_) => {
+                unreachable!("AS and OWNED BY are fields of `SequenceChange`")
+            }
         }
     }
     if sequence.increment == 0 {

@@ -168,7 +168,7 @@ pub fn shown(table: &Table) -> Option<Vec<String>> {
 fn shown_of_hypertable(table: &Table) -> Option<Vec<String>> {
     let hypertable = table.hypertable()?;
     let time = table.schema.column(hypertable.time_column)?;
-    let name = |id| table.schema.column(id).map(|column| quote_identifier(&column.name)).unwrap_or_default();
+    let name = |id| table.schema.column(id).map_or_default(|column| quote_identifier(&column.name));
     let (mut hashed, mut ranges) = (Vec::new(), Vec::new());
     for Dimension { column, division } in hypertable.further_dimensions() {
         match division {

@@ -6,10 +6,10 @@ use meridian_planner_base::error::SqlError;
 use meridian_proto::sqlstate::SYNTAX_ERROR;
 use sqlparser::ast;
 
-use crate::extra_nodes::{ExprPrefix, is_only};
+use crate::extra_nodes::ExprPrefix;
 use crate::leniency::SyntaxExtension;
 use crate::name::{identifier, object_name};
-use crate::parser::Parser;
+use crate::parser::{Parser, is_only};
 pub use crate::parts::writes::WriteTarget;
 use crate::statement::Statement;
 use crate::walk::{visit_expressions, visit_relations};
@@ -37,7 +37,8 @@ impl WriteTarget {
             partitions: _,
             json_path: _,
             sample: _,
-            index_hints: _,
+            index_directives: _,
+            inheritance: _,
         } = factor
         else {
             return Err(foreign_form());
@@ -67,6 +68,8 @@ impl<'a> ChangeClauses<'a> {
                 or: _,
                 order_by: _,
                 limit: _,
+                on_cluster: None,
+                settings: None,
             }) => Ok(Self {
                 target: only_table(std::slice::from_ref(table))?,
                 from: match from {
@@ -89,6 +92,8 @@ impl<'a> ChangeClauses<'a> {
                 output: _,
                 order_by: _,
                 limit: _,
+                on_cluster: None,
+                settings: None,
             }) => {
                 let (ast::FromTable::WithFromKeyword(tables) | ast::FromTable::WithoutKeyword(tables)) = from;
                 Ok(Self {
@@ -155,7 +160,12 @@ pub fn parameter_number(expr: &ast::Expr) -> Option<usize> {
 
 pub fn has_query(node: &impl ast::Visit) -> bool {
     any_expression(node, |expr| {
-        matches!(expr, ast::Expr::Subquery(_) | ast::Expr::Exists { .. } | ast::Expr::InSubquery { .. })
+        matches!(
+            expr,
+            ast::Expr::Subquery(_)
+                | ast::Expr::Exists { .. }
+                | ast::Expr::In { target: ast::InTarget::Subquery(_), expr: _, negated: _, global: _ }
+        )
     }) || visit_relations(node, |_| ControlFlow::Break(())).is_break()
 }
 

@@ -82,7 +82,7 @@ impl WriteExecutor<'_> {
 
         let input = Arc::new(DFSchema::try_from(Arc::clone(variables)).ok()?);
         Some(JoinedWrite {
-            key: change.as_ref().map(|change| change.tracker.keys[change.key].positions.clone()).unwrap_or_default(),
+            key: change.as_ref().map_or_default(|change| change.tracker.keys[change.key].positions.clone()),
             is_entangled: draws_numbers || has_references(table, context.catalog),
             draws_numbers,
             offered: planning.compile_over_inputs(&write.offered, &input)?,

@@ -177,7 +177,7 @@ impl WriteExecutor<'_> {
 
     fn select_before_row(&self, table: &Table, event: TriggerEvent) -> Vec<Trigger> {
         let active = self.host.write_state().triggers.as_ref();
-        active.map(|active| active.select(table, event, TriggerTiming::BeforeRow)).unwrap_or_default()
+        active.map_or_default(|active| active.select(table, event, TriggerTiming::BeforeRow))
     }
 
     /// Writes new rows with their triggers.

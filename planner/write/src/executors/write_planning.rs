@@ -40,7 +40,7 @@ impl WriteExecutor<'_> {
         context: &WriteContext<'_>,
         state: &TransactionState,
     ) -> WritePlan {
-        let completion = maker.map(RowMaker::completion).unwrap_or_default();
+        let completion = maker.map_or_default(RowMaker::completion);
         let compute = || WriteProperties::for_change(change, source, completion, &self.write_catalog(context.catalog));
         let state = TransactionState { pushdown: self.pushdown_state(&change.table, context), ..*state };
         plan_with_log(&change.table, &find_properties(context, source, completion, compute), &state)

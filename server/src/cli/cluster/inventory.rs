@@ -302,7 +302,7 @@ impl RecoveryInventory {
             let count = self.view.chunks_of(table.id).filter(|chunk| is_lost(chunk)).count();
             if count > 0 {
                 let other = self.view.database(table.database).filter(|database| database.id != DatabaseId::MAIN);
-                let place = other.map(|database| format!(" in database {}", database.name)).unwrap_or_default();
+                let place = other.map_or_default(|database| format!(" in database {}", database.name));
                 let (namespace, name) = (&table.namespace, &table.name);
                 text += &format!("No replica is left of {count} of the chunks of {namespace}.{name}{place}.\n");
             }

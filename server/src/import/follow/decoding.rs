@@ -167,7 +167,7 @@ fn split_unquoted(text: &str, separator: u8) -> Option<(&str, &str)> {
 }
 
 fn unquote(name: &str) -> Cow<'_, str> {
-    match name.strip_prefix('"').and_then(|rest| rest.strip_suffix('"')) {
+    match name.strip_circumfix('"', '"') {
         Some(inner) if inner.contains('"') => inner.replace("\"\"", "\"").into(),
         inner => inner.unwrap_or(name).into(),
     }

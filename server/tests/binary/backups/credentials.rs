@@ -29,6 +29,7 @@ fn start_sts(authority: &Path) -> (String, JoinHandle<String>) {
     let certified = rcgen::generate_simple_self_signed(["127.0.0.1".to_owned()]).unwrap();
     std::fs::write(authority, certified.cert.pem()).unwrap();
     let key = PrivatePkcs8KeyDer::from(certified.signing_key.serialize_der());
+    #[expect(deprecated, reason = "the provider with post-quantum keys brings a second library of cryptography")]
     let config = ServerConfig::builder_with_provider(Arc::new(rustls::crypto::ring::default_provider()));
     let config = config.with_safe_default_protocol_versions().unwrap().with_no_client_auth();
     let config = Arc::new(config.with_single_cert(vec![certified.cert.der().clone()], key.into()).unwrap());

@@ -8,7 +8,7 @@ use bytes::Bytes;
 use meridian_backup::format_time;
 use meridian_proto::archive::StepName;
 use rand_chacha::ChaCha8Rng;
-use rand_chacha::rand_core::{RngCore, SeedableRng};
+use rand_chacha::rand_core::{Rng, SeedableRng};
 
 use super::archive::{POLICY, start_archive, switch};
 use crate::common::{MemoryStore, NodeSpec, ServerNode, SqlClient, meridian};

@@ -144,7 +144,7 @@ impl Drop for SqlClient {
 
 /// The SQLSTATE, or empty when the error is not the server's.
 pub fn sqlstate_of(error: &tokio_postgres::Error) -> String {
-    error.code().map(|code| code.code().to_owned()).unwrap_or_default()
+    error.code().map_or_default(|code| code.code().to_owned())
 }
 
 pub fn error_of(error: &tokio_postgres::Error) -> String {

@@ -2,7 +2,7 @@
 
 use futures::future::join_all;
 use rand_chacha::ChaCha8Rng;
-use rand_chacha::rand_core::{RngCore, SeedableRng};
+use rand_chacha::rand_core::{Rng, SeedableRng};
 
 use crate::buckets::{post, write};
 use crate::common::{ServerCluster, ServerNode, SqlClient, until};

@@ -1,7 +1,7 @@
 //! Compares short numerics with those of any length, on seeded numbers near the limits of every step.
 
 use rand_chacha::ChaCha8Rng;
-use rand_chacha::rand_core::{RngCore, SeedableRng};
+use rand_chacha::rand_core::{Rng, SeedableRng};
 
 use super::super::{
     NumericError, ScaledNumerics, append_absolute, ceiling, encode_digits, floor, key, key_within, leading_word, round,

@@ -498,7 +498,7 @@ fn add_up_avx2(symbols: &[u8], start: u64, addend: u64, sums: &mut [u64]) {
 
 #[cfg(test)]
 mod tests {
-    use rand::{Rng, SeedableRng};
+    use rand::{RngExt, SeedableRng};
     use rand_chacha::ChaCha8Rng;
 
     use super::*;

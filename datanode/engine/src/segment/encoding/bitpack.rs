@@ -26,7 +26,7 @@ pub const fn tight_bytes(width: u32, values: usize) -> usize {
 
 /// Bits needed for the value.
 pub const fn bit_length(value: u64) -> u32 {
-    64 - value.leading_zeros()
+    value.bit_width()
 }
 
 const fn mask(width: u32) -> u64 {
@@ -193,7 +193,7 @@ fn unpack_widely(bytes: &[u8], width: u32, base: u64, out: &mut [u64]) {
 
 #[cfg(test)]
 mod tests {
-    use rand::{Rng, SeedableRng};
+    use rand::{RngExt, SeedableRng};
 
     use super::*;
 

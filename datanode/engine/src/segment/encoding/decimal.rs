@@ -248,7 +248,7 @@ pub fn decode<T: ScalableFloat>(
 
 #[cfg(test)]
 mod tests {
-    use rand::{Rng, SeedableRng};
+    use rand::{RngExt, SeedableRng};
 
     use super::super::PageEncoding;
     use super::*;

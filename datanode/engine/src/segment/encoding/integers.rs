@@ -118,7 +118,7 @@ pub fn nested_encoding(input: &mut DecodeInput<'_>) -> Result<PageEncoding, Deco
 
 #[cfg(test)]
 mod tests {
-    use rand::{Rng, SeedableRng};
+    use rand::{RngExt, SeedableRng};
 
     use super::*;
 

@@ -289,7 +289,7 @@ fn sum_up(block: &mut [u64]) {
 
 #[cfg(test)]
 mod tests {
-    use rand::{Rng, SeedableRng};
+    use rand::{RngExt, SeedableRng};
 
     use super::*;
 

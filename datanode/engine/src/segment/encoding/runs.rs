@@ -111,7 +111,7 @@ pub fn decode_runs<T: Copy + Default>(
 
 #[cfg(test)]
 mod tests {
-    use rand::{Rng, SeedableRng};
+    use rand::{RngExt, SeedableRng};
 
     use super::*;
 

@@ -90,7 +90,7 @@ pub fn expand(frame: &[u8], raw: usize) -> Result<Vec<u8>, DecodeFailure> {
 
 #[cfg(test)]
 mod tests {
-    use rand::{Rng, SeedableRng};
+    use rand::{RngExt, SeedableRng};
 
     use super::*;
 

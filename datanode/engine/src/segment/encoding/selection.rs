@@ -135,7 +135,7 @@ pub fn append<N: Copy, T>(values: &mut Vec<T>, numbers: &[N], convert: impl Fn(N
 
 #[cfg(test)]
 mod tests {
-    use rand::{Rng, SeedableRng};
+    use rand::{Rng, RngExt, SeedableRng};
 
     use super::*;
 

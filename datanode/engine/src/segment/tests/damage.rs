@@ -1,9 +1,11 @@
 //! Damaged, truncated, foreign and newer files give an error that names the place, or the same data, but never other
 //! data.
 
+use std::assert_matches;
+
 use meridian_proto::ids::{ChunkId, ClusterId, SegmentId};
 use meridian_proto::types::SqlType;
-use rand::{Rng, SeedableRng};
+use rand::{RngExt, SeedableRng};
 use rand_chacha::ChaCha8Rng;
 
 use super::super::decode;
@@ -82,7 +84,7 @@ fn a_page_that_belongs_elsewhere_is_damage() {
     moved[60..64].copy_from_slice(&checksum);
     let expected = SegmentExpectation { segment: SegmentId(43), ..EXPECTED };
     let opened = block_on(SegmentReader::open(&OneFile::new(moved), &directory(), expected));
-    assert!(matches!(opened.err(), Some(EngineError::Corruption { .. })));
+    assert_matches!(opened.err(), Some(EngineError::Corruption { .. }));
     drop(table);
 }
 
@@ -105,7 +107,7 @@ fn a_file_of_another_cluster_chunk_or_number_is_foreign() {
         SegmentExpectation { cluster: CLUSTER, chunk: CHUNK, segment: SegmentId(1) },
     ] {
         let opened = block_on(SegmentReader::open(&OneFile::new(bytes.clone()), &directory(), expected));
-        assert!(matches!(opened.err(), Some(EngineError::Foreign { .. })));
+        assert_matches!(opened.err(), Some(EngineError::Foreign { .. }));
     }
 }
 

@@ -4,7 +4,7 @@
 use std::ops::Range;
 
 use arrow::buffer::NullBuffer;
-use rand::{Rng, SeedableRng};
+use rand::{RngExt, SeedableRng};
 use rand_chacha::ChaCha8Rng;
 
 use super::super::encoding::decimal::{self, ScalableFloat};

@@ -1,5 +1,6 @@
 //! Filters never deny a value that a row group has, rule out most others, and are covered by checksums.
 
+use std::assert_matches;
 use std::sync::Arc;
 
 use arrow::array::{Array, ArrayRef, AsArray, Float64Array, Int64Array, LargeBinaryArray, RecordBatch};
@@ -142,8 +143,8 @@ fn reads_scrubs_and_backups_detect_a_corrupt_filter() {
         (open(&OneFile::new(bytes.clone())), sought(&table, 0, ZoneValue::Int(4), ZoneValue::Int(4)));
     let error = block_on(reader.may_have(0, &table, &sought.unwrap())).unwrap_err();
     assert!(error.to_string().contains("row group 0, filter of column 1"), "{error}");
-    assert!(matches!(block_on(reader.verify_row_group(0)), Err(EngineError::Corruption { .. })));
-    assert!(matches!(relabeled(&bytes), Err(EngineError::Corruption { .. })));
+    assert_matches!(block_on(reader.verify_row_group(0)), Err(EngineError::Corruption { .. }));
+    assert_matches!(relabeled(&bytes), Err(EngineError::Corruption { .. }));
 }
 
 fn relabeled(bytes: &[u8]) -> Result<Vec<u8>, EngineError> {

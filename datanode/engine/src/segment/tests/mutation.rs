@@ -12,7 +12,7 @@ use arrow::array::{
 };
 use arrow::datatypes::Int32Type;
 use meridian_proto::types::SqlType;
-use rand::{Rng, SeedableRng};
+use rand::{RngExt, SeedableRng};
 use rand_chacha::ChaCha8Rng;
 
 use super::super::arbitrary::{decode_arbitrary, types};

@@ -7,7 +7,7 @@ use arrow::compute::cast;
 use futures::executor::block_on;
 use meridian_proto::schema::TableSchema;
 use meridian_proto::types::SqlType;
-use rand::{Rng, SeedableRng};
+use rand::{RngExt, SeedableRng};
 use rand_chacha::ChaCha8Rng;
 
 use super::super::{PageCache, ROW_GROUP_ROWS_MAX, SegmentReader, SegmentRows, SharedPage};

@@ -8,7 +8,7 @@ use arrow::datatypes::{
     TimestampMicrosecondType,
 };
 use meridian_proto::types::SqlType;
-use rand::{Rng, SeedableRng};
+use rand::{RngExt, SeedableRng};
 use rand_chacha::ChaCha8Rng;
 
 use super::super::SegmentRows;

@@ -1,5 +1,6 @@
 //! Rows that were written are read back bit for bit.
 
+use std::assert_matches;
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
@@ -11,7 +12,7 @@ use meridian_proto::ids::{ColumnId, Ts};
 use meridian_proto::schema::TableSchema;
 use meridian_proto::types::SqlType;
 use rand::seq::IndexedRandom;
-use rand::{Rng, SeedableRng};
+use rand::{RngExt, SeedableRng};
 use rand_chacha::ChaCha8Rng;
 
 use super::super::decode;
@@ -273,9 +274,9 @@ fn a_failing_disk_is_reported_and_leaves_no_file() {
     assert!(write_to(&disk, &spec, rows(), limits(10_000)).unwrap_err().is_disk_full());
     disk.limit_space(None);
     disk.fail_write(1);
-    assert!(matches!(write_to(&disk, &spec, rows(), limits(10_000)), Err(EngineError::Disk(_))));
+    assert_matches!(write_to(&disk, &spec, rows(), limits(10_000)), Err(EngineError::Disk(_)));
     disk.fail_sync(1);
-    assert!(matches!(write_to(&disk, &spec, rows(), limits(10_000)), Err(EngineError::Disk(_))));
+    assert_matches!(write_to(&disk, &spec, rows(), limits(10_000)), Err(EngineError::Disk(_)));
     assert!(disk.bytes(&file_path()).is_none());
     write_to(&disk, &spec, rows(), limits(10_000)).unwrap();
 }

@@ -13,7 +13,7 @@ use arrow::datatypes::{
 };
 use meridian_proto::schema::TableSchema;
 use meridian_proto::types::{NUMERIC_UNLIMITED, SqlType};
-use rand::Rng;
+use rand::RngExt;
 use rand::seq::IndexedRandom;
 use rand_chacha::ChaCha8Rng;
 

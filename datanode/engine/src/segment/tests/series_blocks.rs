@@ -1,5 +1,6 @@
 //! Series blocks cover their row group, and their statistics agree with their rows.
 
+use std::assert_matches;
 use std::sync::Arc;
 
 use arrow::array::{
@@ -11,7 +12,7 @@ use futures::executor::block_on;
 use meridian_proto::ids::ColumnId;
 use meridian_proto::schema::TableSchema;
 use meridian_proto::types::SqlType;
-use rand::{Rng, SeedableRng};
+use rand::{RngExt, SeedableRng};
 use rand_chacha::ChaCha8Rng;
 
 use super::super::{PageCache, SegmentReader, SegmentRows, SeriesBlockColumn, SeriesBlocks};
@@ -269,7 +270,7 @@ fn series_block_damage_is_located() {
     let mut damaged = disk.bytes.as_ref().clone();
     damaged[behind + 6] ^= 1;
     let error = block_on(open(&OneFile::new(damaged)).series_blocks(0)).unwrap_err();
-    assert!(matches!(error, EngineError::Corruption { .. }));
+    assert_matches!(error, EngineError::Corruption { .. });
     let text = error.to_string();
     assert!(text.contains(&format!("byte {behind}: row group 0, directory of series blocks: page checksum")), "{text}");
 }

@@ -1,5 +1,7 @@
 //! Compaction: its choice of segments, and concurrent reads and writes.
 
+use std::assert_matches;
+
 use super::super::compact::overlap;
 use super::*;
 use crate::disk::LocalDisk;
@@ -235,7 +237,7 @@ fn appends_reads_flushes_and_removal_go_on_beside_a_rewrite() {
             assert_eq!(values_at(&shard, 1000 + during).await.len(), count as usize);
             during += 1;
         }
-        assert!(matches!(compressing.await, Ok(CompressOutcome::Compressed { .. })));
+        assert_matches!(compressing.await, Ok(CompressOutcome::Compressed { .. }));
         assert!(during > 0, "too quick to test anything");
         assert_eq!(values_at(&shard, 10_000).await, up_to(count));
         let sizes = shard.chunk_sizes(CHUNK).unwrap();

@@ -1,5 +1,7 @@
 //! Compression: states, orders, sizes, and that rows stay what they were.
 
+use std::assert_matches;
+
 use super::purges::reload;
 use super::*;
 use crate::scan::{ValueBound, ZoneValue};
@@ -70,7 +72,7 @@ fn recompression_needs_new_rows() {
         assert!(sizes.has_uncompressed_rows && sizes.is_compressed);
         assert_eq!(values_at(&shard, 99).await, up_to(5150));
         let again = shard.compress(CHUNK, EPOCH, by_host()).await;
-        assert!(matches!(again, Ok(CompressOutcome::Compressed { rows: 5150, .. })), "{again:?}");
+        assert_matches!(again, Ok(CompressOutcome::Compressed { rows: 5150, .. }));
         assert!(!shard.chunk_sizes(CHUNK).unwrap().has_uncompressed_rows);
         assert_eq!(values_at(&shard, 999).await, up_to(5150));
         assert!(matches!(
@@ -151,11 +153,11 @@ fn invalid_compression_requests_are_rejected() {
     run(async {
         let (_, shard) = filled(7).await;
         let stale = shard.compress(CHUNK, Epoch(9), by_host()).await;
-        assert!(matches!(stale, Err(Rejection::StaleEpoch { .. })), "{stale:?}");
+        assert_matches!(stale, Err(Rejection::StaleEpoch { .. }));
         let beyond = CompressionOrder { segment_by: vec![7], order_by: vec![] };
-        assert!(matches!(shard.compress(CHUNK, EPOCH, beyond).await, Err(Rejection::Protocol(_))));
+        assert_matches!(shard.compress(CHUNK, EPOCH, beyond).await, Err(Rejection::Protocol(_)));
         let unknown = shard.compress(ChunkId(99), EPOCH, by_host()).await;
-        assert!(matches!(unknown, Err(Rejection::NotPrimary { .. })), "{unknown:?}");
+        assert_matches!(unknown, Err(Rejection::NotPrimary { .. }));
         assert_eq!(values_at(&shard, 99).await, up_to(5100));
     });
 }
@@ -165,7 +167,7 @@ fn a_damaged_segment_is_reported_and_not_compressed_away() {
     run(async {
         let (disk, shard) = filled(8).await;
         disk.flip_bit(&file(&disk, ".seg"), crate::disk::BLOCK_BYTES as u64 + 50, 3);
-        assert!(matches!(shard.compress(CHUNK, EPOCH, by_host()).await, Err(Rejection::Corruption(_))));
+        assert_matches!(shard.compress(CHUNK, EPOCH, by_host()).await, Err(Rejection::Corruption(_)));
         assert!(!shard.chunk_sizes(CHUNK).unwrap().is_compressed);
         assert!(matches!(
             scanned(&shard, ScanSpec { columns: vec![0, 1, 2], ..scan_at(99) }).await,
@@ -187,7 +189,7 @@ fn removal_before_a_queued_rewrite_is_no_damage() {
             drop(rewrite_lock);
         };
         let (compressed, ()) = futures::join!(shard.compress(CHUNK, EPOCH, CompressionOrder::default()), removal);
-        assert!(matches!(compressed, Err(Rejection::Unavailable(_))), "{compressed:?}");
+        assert_matches!(compressed, Err(Rejection::Unavailable(_)));
     });
 }
 

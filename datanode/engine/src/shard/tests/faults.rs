@@ -1,5 +1,7 @@
 //! A disk that is full, and one that fails.
 
+use std::assert_matches;
+
 use super::*;
 use crate::disk::DiskError;
 use crate::pace::executor::{self, simulate};
@@ -34,7 +36,7 @@ fn full_disk_rejects_writes_until_space_is_freed() {
         assert!(shard.flush().await.unwrap_err().is_disk_full());
         assert_eq!(values_at(&shard, 99).await, up_to(count), "what was acknowledged stays readable");
         executor::sleep(Duration::from_secs(600)).await;
-        assert!(matches!(shard.write(write(sequence, count..count + 500)).await, Err(Rejection::DiskFull(_))));
+        assert_matches!(shard.write(write(sequence, count..count + 500)).await, Err(Rejection::DiskFull(_)));
         let is_trial = |path: &&PathBuf| path.to_string_lossy().contains("tmp") && !path.ends_with("reach.tmp");
         let left = disk.files(&simulated()).iter().filter(is_trial).count();
         assert_eq!(left, 0, "looking for space takes none");
@@ -57,8 +59,8 @@ fn on_a_full_disk_reads_and_decisions_go_on_even_over_a_restart() {
         shard.write(write_intent(2, 0, CHUNK, 100..200)).await.unwrap();
         disk.limit_space(Some(0));
         assert!(shard.flush().await.unwrap_err().is_disk_full());
-        assert!(matches!(shard.write(write(3, 200..201)).await, Err(Rejection::DiskFull(_))));
-        assert!(matches!(shard.write(write_intent(4, 0, CHUNK, 300..301)).await, Err(Rejection::DiskFull(_))));
+        assert_matches!(shard.write(write(3, 200..201)).await, Err(Rejection::DiskFull(_)));
+        assert_matches!(shard.write(write_intent(4, 0, CHUNK, 300..301)).await, Err(Rejection::DiskFull(_)));
         shard.decide(decide(2, true, 1)).await.unwrap();
         assert_eq!(values_at(&shard, 99).await, up_to(200));
         assert!(shard.write(write(1, 0..100)).await.is_ok(), "what was written is still answered");
@@ -98,10 +100,10 @@ fn failed_sync_stops_the_shard() {
         let (disk, shard) = open_simulated(2).await;
         shard.write(write(1, 0..10)).await.unwrap();
         disk.fail_sync(1);
-        assert!(matches!(shard.write(write(2, 10..20)).await, Err(Rejection::OutcomeUnknown(_))));
-        assert!(matches!(&*shard.failed().await, EngineError::Disk(DiskError::SyncFailed { .. })));
-        assert!(matches!(shard.write(write(3, 20..30)).await, Err(Rejection::Unavailable(_))));
-        assert!(matches!(shard.begin_read(CHUNK, EPOCH, Ts(5)).await, Err(Rejection::Unavailable(_))));
+        assert_matches!(shard.write(write(2, 10..20)).await, Err(Rejection::OutcomeUnknown(_)));
+        assert_matches!(&*shard.failed().await, EngineError::Disk(DiskError::SyncFailed { .. }));
+        assert_matches!(shard.write(write(3, 20..30)).await, Err(Rejection::Unavailable(_)));
+        assert_matches!(shard.begin_read(CHUNK, EPOCH, Ts(5)).await, Err(Rejection::Unavailable(_)));
     });
 }
 
@@ -112,7 +114,7 @@ fn a_failed_sync_in_a_flush_ends_the_shard_too() {
         shard.write(write(1, 0..10)).await.unwrap();
         disk.fail_sync(1);
         assert!(shard.flush().await.is_err());
-        assert!(matches!(&*shard.failed().await, EngineError::Disk(DiskError::SyncFailed { .. })));
+        assert_matches!(&*shard.failed().await, EngineError::Disk(DiskError::SyncFailed { .. }));
     });
 }
 

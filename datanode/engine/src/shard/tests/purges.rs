@@ -1,5 +1,7 @@
 //! A purge removes the deleted rows and no others, whatever is listed, read or cut off meanwhile (R31).
 
+use std::assert_matches;
+
 use futures::future::select;
 use meridian_proto::row_hash::row_hashes;
 use meridian_proto::rows::decode_rows;
@@ -117,7 +119,7 @@ fn history_counts_from_a_tombstones_commit() {
         sleep(HISTORY - Duration::from_secs(1)).await;
         assert_eq!(values_at(&shard, 30).await, up_to(10));
         sleep(Duration::from_secs(5)).await;
-        assert!(matches!(shard.begin_read(CHUNK, EPOCH, Ts(30)).await, Err(Rejection::Snapshot { .. })));
+        assert_matches!(shard.begin_read(CHUNK, EPOCH, Ts(30)).await, Err(Rejection::Snapshot { .. }));
     });
 }
 

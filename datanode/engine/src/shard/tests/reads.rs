@@ -1,5 +1,7 @@
 //! Visibility and repeated requests, without faults.
 
+use std::assert_matches;
+
 use futures::future::join_all;
 
 use super::*;
@@ -83,7 +85,7 @@ fn aborted_intents_are_invisible() {
         shard.write(write_intent(1, 0, CHUNK, 0..5)).await.unwrap();
         assert_eq!(shard.decide(decide(1, false, 1)).await, Ok(CommitDecision::Aborted));
         assert_eq!(values_at(&shard, 99).await, NOTHING);
-        assert!(matches!(shard.write(write_intent(1, 1, CHUNK, 5..6)).await, Err(Rejection::Aborted(_))));
+        assert_matches!(shard.write(write_intent(1, 1, CHUNK, 5..6)).await, Err(Rejection::Aborted(_)));
     });
 }
 
@@ -97,8 +99,8 @@ fn an_aborted_transaction_reads_nothing_instead_of_missing_its_writes() {
         assert_eq!(scanned(&shard, own()).await.unwrap().0, up_to(8));
         let mut begun = shard.scan(own()).unwrap();
         shard.resolve(resolve(2, None)).await.unwrap();
-        assert!(matches!(begun.next().await, Some(Err(Rejection::Aborted(_)))));
-        assert!(matches!(scanned(&shard, own()).await, Err(Rejection::Aborted(_))));
+        assert_matches!(begun.next().await, Some(Err(Rejection::Aborted(_))));
+        assert_matches!(scanned(&shard, own()).await, Err(Rejection::Aborted(_)));
         assert_eq!(values_at(&shard, 50).await, up_to(5));
     });
 }
@@ -184,7 +186,7 @@ fn chunk_removal_is_durable_and_deletes_files() {
         shard.write(write(2, 50..60)).await.unwrap();
         shard.remove_chunk(CHUNK).await.unwrap();
         shard.remove_chunk(CHUNK).await.unwrap();
-        assert!(matches!(shard.write(write(3, 0..1)).await, Err(Rejection::NotPrimary { .. })));
+        assert_matches!(shard.write(write(3, 0..1)).await, Err(Rejection::NotPrimary { .. }));
         assert!(!disk.files(&simulated()).iter().any(|path| path.to_string_lossy().contains("chunks/7/")));
         assert_eq!(shard.status().memtable_bytes, 0);
         drop(shard);
@@ -199,10 +201,10 @@ fn rows_that_are_not_of_the_schema_are_rejected() {
     run(async {
         let (_, shard) = open_simulated(1).await;
         let garbage = ReplicaWrite { rows: Bytes::from_static(b"no rows at all"), ..write(1, []) };
-        assert!(matches!(shard.write(garbage).await, Err(Rejection::Protocol(_))));
+        assert_matches!(shard.write(garbage).await, Err(Rejection::Protocol(_)));
         let cut = rows(0..100);
         let cut = ReplicaWrite { rows: cut.slice(..cut.len() / 2), ..write(1, []) };
-        assert!(matches!(shard.write(cut).await, Err(Rejection::Protocol(_))));
+        assert_matches!(shard.write(cut).await, Err(Rejection::Protocol(_)));
         shard.write(write(1, 0..5)).await.unwrap();
         assert_eq!(values_at(&shard, 99).await, up_to(5));
     });

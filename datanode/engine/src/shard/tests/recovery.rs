@@ -1,5 +1,7 @@
 //! Restarts: after kill -9 on a real disk, after power cuts and rot on the simulated one.
 
+use std::assert_matches;
+
 use super::*;
 use crate::disk::{BLOCK_BYTES, LocalDisk};
 use crate::replica::{CommitDecision, OutcomeQuery, TransactionOutcome};
@@ -148,7 +150,7 @@ fn a_flipped_bit_in_a_segment_ends_the_scan_with_damage() {
         disk.flip_bit(&file(&disk, ".seg"), BLOCK_BYTES as u64 + 50, 3);
         let scan = ScanSpec { columns: vec![0, 1, 2], ..scan_at(99) };
         let mut stream = shard.scan(scan).unwrap();
-        assert!(matches!(stream.next().await, Some(Err(Rejection::Corruption(_)))));
+        assert_matches!(stream.next().await, Some(Err(Rejection::Corruption(_))));
         assert!(stream.next().await.is_none());
     });
 }

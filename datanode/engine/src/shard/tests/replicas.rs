@@ -1,5 +1,6 @@
 //! Two whole shards as the replicas of one chunk, with the test as their network and catalog.
 
+use std::assert_matches;
 use std::pin::pin;
 
 use futures::future::{Either, select};
@@ -105,7 +106,7 @@ fn unreplicated_records_are_not_acknowledged_read_or_flushed() {
         assert!(a.shard.begin_read(CHUNK, EPOCH, Ts(99)).now_or_never().is_none());
         assert_eq!(a.sizes().rows, 10);
         connected(&a, &b, written).await;
-        assert!(matches!(b.shard.begin_read(CHUNK, EPOCH, Ts(99)).await, Err(Rejection::NotPrimary { .. })));
+        assert_matches!(b.shard.begin_read(CHUNK, EPOCH, Ts(99)).await, Err(Rejection::NotPrimary { .. }));
         assert_eq!(b.crash().await.values_alone(2).await, up_to(20));
     });
 }
@@ -206,9 +207,9 @@ fn a_lagging_replica_joins_by_copy_and_log() {
         let copy = read_all(copy).await;
         b.receive(3, &copy).await.unwrap();
         let requests = exchange(&a, &b).await;
-        assert!(matches!(&requests[0], OutboxEntry::Proposal(proposal) if proposal.in_sync == [A, B]));
+        assert_matches!(&requests[0], OutboxEntry::Proposal(proposal) if proposal.in_sync == [A, B]);
         let late = b.receive(3, &copy).await;
-        assert!(matches!(late, Err(Rejection::Conflict(_))));
+        assert_matches!(late, Err(Rejection::Conflict(_)));
         let b = b.crash().await;
         assert_eq!(b.values_alone(4).await, up_to(40), "the logged removal was that of the former replica");
         b.shard.write(ReplicaWrite { epoch: Epoch(4), ..write(2, 10..30) }).await.unwrap();

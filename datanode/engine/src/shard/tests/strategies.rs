@@ -1,10 +1,11 @@
 //! Scan strategies that read less than all rows, against the plain scan of all rows, on random chunks: several
 //! segments, fresh rows, write intents, equal times, NULLs in the key, snapshots in between.
 
+use std::assert_matches;
 use std::collections::BTreeSet;
 use std::rc::Rc;
 
-use rand::{Rng, SeedableRng};
+use rand::{RngExt, SeedableRng};
 use rand_chacha::ChaCha8Rng;
 
 use arrow::array::{Decimal128Array, Float64Array};
@@ -623,7 +624,7 @@ async fn check_life(seed: u64, steps: Vec<Step>, looks: Vec<ModelRead>) {
             Step::Delete(times) => {
                 let deleted = tombstones::delete(sequence, 10 + sequence, times);
                 let written = shard.write(ReplicaWrite { rows: encode(&[]), ..deleted }).await;
-                assert!(matches!(written, Ok(_) | Err(Rejection::Conflict(_))), "{written:?}");
+                assert_matches!(written, Ok(_) | Err(Rejection::Conflict(_)));
             }
             Step::Reorder(columns) => {
                 let series = Some(crate::SeriesColumns {

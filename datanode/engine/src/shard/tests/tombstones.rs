@@ -1,5 +1,6 @@
 //! Deleted rows: their space is freed, and a transaction can be rolled back to before a deletion.
 
+use std::assert_matches;
 use std::sync::Arc;
 
 use super::*;
@@ -30,7 +31,7 @@ fn deleted_rows_are_purged_after_their_history() {
         assert_eq!((after.rows, after.segments), (50, 1));
         assert_eq!(values_at(&shard, 1000).await, (50..100).collect::<Vec<i64>>());
         let old = shard.begin_read(CHUNK, EPOCH, Ts(written.commit.unwrap().0 - 1)).await;
-        assert!(matches!(old, Err(Rejection::Snapshot { .. })));
+        assert_matches!(old, Err(Rejection::Snapshot { .. }));
         let late = shard.write(delete(3, 1, (50_000, 99_000))).await;
         assert!(matches!(late, Err(Rejection::Conflict(_))), "what it saw may have changed");
     });

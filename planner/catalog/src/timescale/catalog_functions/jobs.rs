@@ -40,7 +40,7 @@ impl StatementCatalog {
     /// All jobs by id, with the changes of the open transaction.
     pub fn jobs(&self) -> Vec<Arc<Job>> {
         let mut jobs: BTreeMap<JobId, Arc<Job>> = self.view.jobs().map(|job| (job.id, Arc::clone(job))).collect();
-        let deferred = self.deferred.as_ref().map(|deferred| deferred.commands()).unwrap_or_default();
+        let deferred = self.deferred.as_ref().map_or_default(|deferred| deferred.commands());
         for command in self.overlay.jobs.iter().chain(&deferred) {
             match command {
                 MetaCommand::CreateJob(job) => {
@@ -250,7 +250,7 @@ pub(super) async fn alter_job(mut call: CatalogCall) -> Answer {
 
 /// The job's configuration with further keys, which replace those that it has.
 fn merged_config(job: &Job, more: &str, call: &CatalogCall) -> Result<String, SqlError> {
-    let members = |text: &str| match text.strip_prefix('{').and_then(|rest| rest.strip_suffix('}')) {
+    let members = |text: &str| match text.strip_circumfix('{', '}') {
         Some(members) => Ok(members.to_owned()),
         None => Err(SqlError::new(INVALID_PARAMETER_VALUE, "config_merge can only merge JSON objects")),
     };

@@ -167,7 +167,8 @@ pub(super) fn below(expr: &Expr, schema: &DFSchema, exprs: &[Expr]) -> Result<Op
         has_grown |= !matches!(source, Expr::Column(_)) && !matches!(expr, Expr::Column(_));
         Ok(Transformed::yes(source.clone()))
     });
-    Ok(Some(replaced.data()?).filter(|_| !has_grown))
+    let replaced = replaced.data()?;
+    Ok(if has_grown { None } else { Some(replaced) })
 }
 
 fn is_pure(expr: &Expr) -> bool {

@@ -101,7 +101,7 @@ impl ConstraintChecker {
         compares_values: bool,
     ) -> Result<BooleanArray, SqlError> {
         let now = self.renew_snapshot(snapshot).await?;
-        let keys = self.compile_keys(table)?.map(|tracker| tracker.keys).unwrap_or_default();
+        let keys = self.compile_keys(table)?.map_or_default(|tracker| tracker.keys);
 
         let mut is_lost = vec![false; rows.num_rows()];
         for key in keys.iter().filter(|key| key.is_plain) {

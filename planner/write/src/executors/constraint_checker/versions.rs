@@ -168,7 +168,7 @@ impl ConstraintChecker {
         snapshot: &StatementSnapshot,
     ) -> Result<RecordBatch, SqlError> {
         let name = identity_key(table).map(|constraint| &constraint.name);
-        let keys = self.compile_keys(table)?.map(|tracker| tracker.keys).unwrap_or_default();
+        let keys = self.compile_keys(table)?.map_or_default(|tracker| tracker.keys);
         let key = keys.iter().find(|key| Some(&key.name) == name).ok_or_else(SqlError::changed_rows)?;
 
         let hashes = key.hashes(rows)?;

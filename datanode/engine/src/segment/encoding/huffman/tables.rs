@@ -173,7 +173,7 @@ fn widened(narrow: &NarrowDecodeTable) -> Box<WideDecodeTable> {
 
 #[cfg(test)]
 mod tests {
-    use rand::{Rng, SeedableRng};
+    use rand::{RngExt, SeedableRng};
     use rand_chacha::ChaCha8Rng;
 
     use super::*;

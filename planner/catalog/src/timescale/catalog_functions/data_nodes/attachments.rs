@@ -99,7 +99,7 @@ impl CatalogCall {
 
     /// A table's attachment to a node, with the changes of the open transaction.
     fn attachment(&self, table: &Table, node: NodeId) -> Attachment {
-        let deferred = self.catalog.deferred.as_ref().map(|deferred| deferred.commands()).unwrap_or_default();
+        let deferred = self.catalog.deferred.as_ref().map_or_default(|deferred| deferred.commands());
         let changed = self.catalog.overlay.jobs.iter().chain(&deferred).rev().find_map(|command| {
             let MetaCommand::Placement(PlacementCommand::AlterTables { tables, change, .. }) = command else {
                 return None;

@@ -134,7 +134,7 @@ impl ConstraintChecker {
 
     fn select_after_row(&self, rows: &ChangedRows) -> Vec<Trigger> {
         let event = event_of(&rows.deleted, &rows.inserted);
-        self.triggers().map(|active| active.select(&rows.table, event, TriggerTiming::AfterRow)).unwrap_or_default()
+        self.triggers().map_or_default(|active| active.select(&rows.table, event, TriggerTiming::AfterRow))
     }
 
     fn queue_triggers(&mut self, rows: &ChangedRows, triggers: &Arc<[Trigger]>) {
