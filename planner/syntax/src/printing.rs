@@ -6,8 +6,9 @@ use std::fmt::Display;
 use std::ops::ControlFlow;
 
 use sqlparser::ast::{
-    Expr, Ident, NamedWindowDefinition, NamedWindowExpr, Query, Select, TableFactor, TableSampleKind, TableSampleSeed,
-    TableSampleSeedModifier, UnaryOperator, Value, ValueWithSpan, VisitMut, VisitorMut, WindowSpec, WindowType,
+    Expr, FunctionArg, FunctionArgExpr, Ident, NamedWindowDefinition, NamedWindowExpr, ObjectName, ObjectNamePart,
+    Query, Select, TableFactor, TableFunctionArgs, TableSampleKind, TableSampleSeed, TableSampleSeedModifier,
+    UnaryOperator, Value, ValueWithSpan, VisitMut, VisitorMut, WindowSpec, WindowType,
 };
 
 use crate::extra_nodes::FrameExclusion;
@@ -16,6 +17,12 @@ use crate::walk::AstWalkMut;
 
 /// Stands after the FROM that `Display` puts before SEARCH and CYCLE. No SQL text has this character.
 const SURPLUS_MARKER: char = '\0';
+
+/// Functions that are written without parentheses.
+const KEYWORD_FUNCTIONS: [&str; 6] =
+    ["current_catalog", "current_date", "current_role", "current_schema", "current_user", "session_user"];
+/// Such functions that also take a number of digits.
+const CLOCK_FUNCTIONS: [&str; 4] = ["current_time", "current_timestamp", "localtime", "localtimestamp"];
 
 pub fn sql_text<T: Clone + Display + VisitMut>(tree: &T) -> String {
     let mut escaped = tree.clone();
@@ -66,10 +73,10 @@ impl VisitorMut for EscapeVisitor {
 
     fn post_visit_table_factor(&mut self, factor: &mut TableFactor) -> ControlFlow<()> {
         if let TableFactor::Table {
-            sample: Some(sample),
-            name: _,
+            sample,
+            name,
             alias: _,
-            args: _,
+            args,
             with_hints: _,
             version: _,
             with_ordinality: _,
@@ -79,7 +86,10 @@ impl VisitorMut for EscapeVisitor {
             inheritance: _,
         } = factor
         {
-            spell_out_seed(sample);
+            if let Some(sample) = sample {
+                spell_out_seed(sample);
+            }
+            spell_as_keyword(name, args);
         }
         ControlFlow::Continue(())
     }
@@ -124,6 +134,32 @@ fn spell_out_seed(sample: &mut TableSampleKind) {
         modifier: TableSampleSeedModifier::Repeatable,
         value: Value::Placeholder(seed.to_string()).with_empty_span(),
     });
+}
+
+/// A function such as `current_date` in FROM has the node of a call with quotes. PostgreSQL has no such function.
+fn spell_as_keyword(name: &mut ObjectName, call: &mut Option<TableFunctionArgs>) {
+    let ([ObjectNamePart::Identifier(function)], Some(TableFunctionArgs { args, settings: _ })) =
+        (name.0.as_mut_slice(), call.as_ref())
+    else {
+        return;
+    };
+
+    let word = function.value.as_str();
+    let is_keyword = match args.as_slice() {
+        [] => KEYWORD_FUNCTIONS.contains(&word) || CLOCK_FUNCTIONS.contains(&word),
+        [FunctionArg::Unnamed(FunctionArgExpr::Expr(Expr::Value(digits)))] => {
+            CLOCK_FUNCTIONS.contains(&word) && matches!(digits.value, Value::Number(..))
+        }
+        _ => false,
+    };
+    if !is_keyword || function.quote_style.is_none() {
+        return;
+    }
+
+    *function = Ident::new(word.to_uppercase());
+    if args.is_empty() {
+        *call = None;
+    }
 }
 
 fn starts_with_operator(mut expr: &Expr) -> bool {
