@@ -28,7 +28,7 @@ const QUERIES: &[&str] = &[
     "SELECT v FROM a ORDER BY tag DESC, time",
     "SELECT time_bucket('1 hour', time), tag FROM a ORDER BY time",
     "SELECT v, date_trunc('hour', time), tag FROM a ORDER BY v, time",
-    "SELECT tag, v FROM a ORDER BY tag, time OFFSET 15000 LIMIT 5",
+    "SELECT tag, v FROM a ORDER BY v > 50, time OFFSET 15000 LIMIT 5",
     "SELECT a.time, b.time FROM a JOIN b USING (job) ORDER BY a.v DESC, 1, 2 OFFSET 11000 LIMIT 5",
     "SELECT count(*), sum(a.v - b.v) FROM a JOIN b USING (job)",
     "SELECT a.time, b.time FROM a LEFT JOIN b ON a.job = b.job AND a.v < b.v ORDER BY 1, 2",

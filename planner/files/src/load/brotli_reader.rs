@@ -1,4 +1,4 @@
-//! Decompresses Brotli strictly. Its decoder ends with the first stream, which would silently drop the rows of a second.
+//! Decompresses Brotli strictly. Its decoder ends with the first stream, and would silently drop a second one.
 
 use std::io::{self, BufRead, Read};
 

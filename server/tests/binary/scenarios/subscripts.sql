@@ -39,8 +39,7 @@ SELECT generate_subscripts(ARRAY[[1, 2, 3], [4, 5, 6]], 2);
 SELECT array_fill(id * 1.5, ARRAY[id]), array_fill('x'::text, ARRAY[0]), array_fill(NULL::date, '{2}', '{1}') FROM shelves;
 SELECT array_fill(1, ARRAY[NULL]::int[]);
 --> error 22004
---! SELECT percentile_disc(ARRAY[[0.5]]) WITHIN GROUP (ORDER BY id) FROM shelves;
---> error 0A000
+SELECT percentile_disc(ARRAY[[0.5]]) WITHIN GROUP (ORDER BY id) FROM shelves;
 SELECT jsonb_set_lax('{"k": 1}', '{k}', NULL), jsonb_set_lax('{"k": 1}', '{k}', NULL, true, 'delete_key'),
   jsonb_set_lax('{"k": 1}', '{k}', NULL, true, 'return_target');
 SELECT array_fill(1, ARRAY[[1], [2]]);
