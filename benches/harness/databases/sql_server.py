@@ -106,7 +106,8 @@ class SqlServer(Server):
         """Runs in the server's directory, and returns the report. Without scripts, pgbench takes its built-in one."""
         command = ["pgbench", *options]
         for number, script in enumerate(scripts):
-            (self.directory / f"script{number}").write_text(script)
+            # pgbench misreads a variable at the very end of a file.
+            (self.directory / f"script{number}").write_text(f"{script}\n")
             command.append(f"--file=script{number}")
 
         done = subprocess.run([*command, self.url()], cwd=self.directory, capture_output=True, text=True)
