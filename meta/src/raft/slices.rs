@@ -17,6 +17,8 @@ const SLICE_BYTES_MIN: usize = 1 << 10;
 const SLICE_BYTES_MAX: usize = 4 << 20;
 /// A slice may use this fraction of the time that a heartbeat has to spare. Other members may share the link.
 const SPARE_TIME_DIVISOR: u32 = 4;
+/// Slices in a row, each longer than a heartbeat interval, that show a slower link. A busy member delays single ones.
+const LATE_SLICES_MAX: u32 = 4;
 
 /// Sizes the slices of one transfer by the round trips of the earlier slices.
 pub(super) struct SlicePacer {
@@ -24,11 +26,15 @@ pub(super) struct SlicePacer {
     slice_bytes: usize,
     /// The shortest round trip so far, which stands for the link's latency.
     latency: Duration,
+    /// The bytes that the link surely carries in a slice's time, by the best rate of a whole round trip. A busy member
+    /// answers late whatever the size, and would otherwise shrink the slices until the transfer takes minutes.
+    proven_bytes: usize,
+    late_count: u32,
 }
 
 impl SlicePacer {
     pub(super) fn new(heartbeat: Duration) -> Self {
-        Self { heartbeat, slice_bytes: FIRST_SLICE_BYTES, latency: Duration::MAX }
+        Self { heartbeat, slice_bytes: FIRST_SLICE_BYTES, latency: Duration::MAX, proven_bytes: 0, late_count: 0 }
     }
 
     pub(super) fn slice_bytes(&self) -> usize {
@@ -37,6 +43,8 @@ impl SlicePacer {
 
     /// Notes the round trip of a full slice. The next slice is at most twice as long.
     pub(super) fn note_round_trip(&mut self, round_trip: Duration) {
+        self.note_rate(round_trip);
+
         self.latency = self.latency.min(round_trip);
         let occupied = round_trip - self.latency;
         let allowed = self.heartbeat.saturating_sub(self.latency) / SPARE_TIME_DIVISOR;
@@ -50,7 +58,18 @@ impl SlicePacer {
             allowed.div_duration_f64(occupied)
         };
         let bytes = (self.slice_bytes as f64 * factor) as usize;
-        self.slice_bytes = bytes.clamp(SLICE_BYTES_MIN, SLICE_BYTES_MAX);
+        self.slice_bytes = bytes.max(self.proven_bytes).clamp(SLICE_BYTES_MIN, SLICE_BYTES_MAX);
+    }
+
+    fn note_rate(&mut self, round_trip: Duration) {
+        self.late_count = if round_trip > self.heartbeat { self.late_count + 1 } else { 0 };
+        if self.late_count >= LATE_SLICES_MAX {
+            self.proven_bytes = 0;
+        }
+
+        let factor = (self.heartbeat / SPARE_TIME_DIVISOR).div_duration_f64(round_trip).min(2.0);
+        let carried_bytes = (self.slice_bytes as f64 * factor) as usize;
+        self.proven_bytes = self.proven_bytes.max(carried_bytes);
     }
 }
 
@@ -112,6 +131,30 @@ mod tests {
                 let is_used = round_trip - latency > (HEARTBEAT - latency) / 10;
                 assert!(is_used || pacer.slice_bytes() == SLICE_BYTES_MAX, "{bytes_per_second} B/s, {latency:?}");
             }
+        }
+    }
+
+    #[test]
+    fn a_busy_member_does_not_shrink_the_slices() {
+        let mut pacer = SlicePacer::new(HEARTBEAT);
+        let mut sent_bytes = 0;
+        for wait_ms in [150, 30, 200, 400, 120, 180, 900, 300, 140, 220].repeat(4) {
+            sent_bytes += pacer.slice_bytes();
+            pacer.note_round_trip(Duration::from_millis(wait_ms));
+        }
+        assert!(sent_bytes > 1 << 20, "{sent_bytes} bytes in 40 slices");
+    }
+
+    #[test]
+    fn slices_shrink_when_the_link_becomes_slow() {
+        let mut pacer = SlicePacer::new(HEARTBEAT);
+        for (bytes_per_second, count) in [(1_250_000, 20), (125_000, LATE_SLICES_MAX)] {
+            for _ in 0..count {
+                pacer.note_round_trip(Duration::from_secs(pacer.slice_bytes() as u64) / bytes_per_second);
+            }
+
+            let next = Duration::from_secs(pacer.slice_bytes() as u64) / bytes_per_second;
+            assert!(next < HEARTBEAT / 2, "{bytes_per_second} B/s: {next:?}");
         }
     }
 
