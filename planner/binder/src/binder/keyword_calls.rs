@@ -6,6 +6,7 @@ use meridian_planner_base::error::SqlError;
 use meridian_planner_base::typed_values::needs_type;
 use meridian_planner_syntax::types::kept_digits;
 use meridian_proto::modifier::TypeModifier;
+use meridian_proto::sqlstate::CANNOT_COERCE;
 use sqlparser::ast::{self, FunctionArgExpr, FunctionArguments, TrimWhereField};
 
 use super::Binder;
@@ -133,6 +134,7 @@ impl Binder<'_> {
         let to = match &domain {
             Some((domain, base)) if domain.path.is_empty() => base.clone(),
             Some((_, base)) => BoundField { value_type: base.value_type.clone().array(), ..base.clone() },
+            None if self.names_any_array(name) => return self.cast_to_any_array(value),
             None => self.type_name(name)?,
         };
         let value = self.cast_to(kind, value, &to)?;
@@ -141,6 +143,16 @@ impl Binder<'_> {
             Some((domain, base)) => self.constrained(value, domain, base),
             None => Ok(value),
         }
+    }
+
+    /// An array keeps its type. The catalogs' columns of type `anyarray` are texts here, and so is a NULL of that type.
+    fn cast_to_any_array(&mut self, value: &ast::Expr) -> Result<BoundExpr> {
+        let value = self.expr(value)?;
+        if value.value_type.element().is_some() || matches!(value.value_type, ExprType::Text | ExprType::Unknown) {
+            return self.known(value);
+        }
+        let message = format!("cannot cast type {} to anyarray", value.value_type);
+        Err(SqlError::new(CANNOT_COERCE, message).at(value.place))
     }
 
     fn cast_to(&mut self, kind: &ast::CastKind, value: &ast::Expr, to: &BoundField) -> Result<BoundExpr> {

@@ -42,9 +42,12 @@ impl Binder<'_> {
         let is_built_in = arguments.is_empty() && name.schema.as_deref().is_none_or(|schema| schema == "pg_catalog");
         match name.name.as_str() {
             "bpchar" if is_built_in => Ok(BoundField::new("", ExprType::Char)),
-            // The functions of JSON paths take their path as a text.
-            "jsonpath" if is_built_in && self.catalog.user_type(&name).is_none() => {
+            // The functions of JSON paths take their path as a text, and the catalogs hold privileges as texts.
+            "jsonpath" | "aclitem" if is_built_in && self.catalog.user_type(&name).is_none() => {
                 Ok(BoundField::new("", ExprType::Text))
+            }
+            "_aclitem" if is_built_in && self.catalog.user_type(&name).is_none() => {
+                Ok(BoundField::new("", ExprType::Text.array()))
             }
             "unknown" if is_built_in => Ok(BoundField::new("", ExprType::Unknown)),
             "record" if is_built_in => Ok(BoundField::new("", ExprType::record(Vec::new()))),
@@ -56,6 +59,16 @@ impl Binder<'_> {
                     .ok_or_else(|| missing_type(&written.to_string()).unwrap_or(error).at(place_of_name(written)))
             }),
         }
+    }
+
+    /// Whether a cast names the pseudo-type `anyarray`.
+    pub(super) fn names_any_array(&self, name: &DataType) -> bool {
+        let DataType::Custom(written, arguments) = name else { return false };
+        let Ok(name) = object_name(written) else { return false };
+        name.name == "anyarray"
+            && arguments.is_empty()
+            && name.schema.as_deref().is_none_or(|schema| schema == "pg_catalog")
+            && self.catalog.user_type(&name).is_none()
     }
 }
 
