@@ -11,6 +11,8 @@ use meridian_proto::role::{
 use meridian_proto::sqlstate::{INSUFFICIENT_PRIVILEGE, UNDEFINED_OBJECT};
 use meridian_proto::{ColumnId, RoleId};
 
+use crate::acl_item::format_item;
+
 /// The role that a statement runs as.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct EffectiveRole {
@@ -179,7 +181,7 @@ pub(crate) fn access_list(view: &CatalogView, object: u32, class: ObjectClass) -
 
 pub(crate) fn access_items(view: &CatalogView, access: &ObjectAcl, class: ObjectClass) -> Vec<String> {
     let owner = role_name(view, access.owner).unwrap_or_default();
-    let mut items = vec![format!("{owner}={}/{owner}", class.all().letters(Privileges::NONE))];
+    let mut items = vec![format_item(&owner, &class.all().letters(Privileges::NONE), &owner)];
     items.extend(granted_items(view, access, WHOLE_OBJECT));
     // PostgreSQL's list for a database begins with everybody.
     items.sort_by_key(|item| class != ObjectClass::Database || !item.starts_with('='));
@@ -197,7 +199,7 @@ pub(crate) fn granted_items(view: &CatalogView, access: &ObjectAcl, column: Colu
     let name = |role| role_name(view, role).unwrap_or_default();
     let item = |grant: &Grant| {
         let grantor = grantor_name(view, access, grant);
-        format!("{}={}/{grantor}", name(grant.grantee), grant.privileges.letters(grant.grantable))
+        format_item(&name(grant.grantee), &grant.privileges.letters(grant.grantable), &grantor)
     };
     access.grants_on(column).map(item).collect()
 }

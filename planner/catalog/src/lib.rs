@@ -6,6 +6,7 @@
 
 pub mod long_names;
 pub mod origins;
+mod acl_item;
 pub mod actor;
 pub mod backups;
 mod audited_call;

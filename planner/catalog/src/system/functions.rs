@@ -32,6 +32,7 @@ use super::types::{type_name, type_row};
 use super::values::CatalogValue;
 use super::views::{updatable_columns, view_query, view_rule};
 use super::{comments, constraints, enums, notifications, roles, sequences, signals, statements, user_routines};
+use crate::acl_item::format_item;
 use crate::actor::role_name;
 use crate::relation::TableOrChunk;
 use crate::statement_catalog::StatementCatalog;
@@ -379,7 +380,7 @@ fn default_privileges(context: &SystemCallContext, arguments: &RowArguments) -> 
     let role = arguments.oid(1).and_then(|oid| role_name(&context.objects.catalog.view, RoleId(oid)));
     let role = role.unwrap_or_default();
     let items = [("", everybody), (role.as_str(), owner)].into_iter().filter(|(_, privileges)| !privileges.is_empty());
-    Ok(items.map(|(to, privileges)| format!("{to}={privileges}/{role}")).collect::<Vec<_>>().into())
+    Ok(items.map(|(to, privileges)| format_item(to, privileges, &role)).collect::<Vec<_>>().into())
 }
 
 fn format_type(context: &SystemCallContext, arguments: &RowArguments) -> Result<CatalogValue, SqlError> {

@@ -10,6 +10,7 @@ use meridian_proto::{ColumnId, RoleId, TimeUs};
 
 use super::relations::{RelationRow, schemas};
 use super::values::{CatalogValue, NamedRow, yes_or_no};
+use crate::acl_item::{format_item, parse_item};
 use crate::actor::{grantor_name, role_id, role_name};
 use crate::statement_catalog::StatementCatalog;
 
@@ -54,9 +55,9 @@ fn default_rows(catalog: &StatementCatalog, role: &Role) -> Vec<NamedRow> {
             _ => "r",
         };
         // A list for all schemas replaces the built-in one, so it names the owner too.
-        let own = (schema == 0).then(|| format!("{owner}={}/{owner}", default.class.all().letters(Privileges::NONE)));
+        let own = (schema == 0).then(|| format_item(owner, &default.class.all().letters(Privileges::NONE), owner));
         let grantee = role_name(&catalog.view, default.grant.grantee).unwrap_or_default();
-        let item = format!("{grantee}={}/{owner}", default.grant.privileges.letters(default.grant.grantable));
+        let item = format_item(&grantee, &default.grant.privileges.letters(default.grant.grantable), owner);
         lists.entry((schema, kind)).or_insert_with(|| Vec::from_iter(own)).push(item);
     }
     let row = |(place, ((schema, kind), list)): (u32, ((u32, &str), Vec<String>))| {
@@ -73,9 +74,8 @@ fn default_rows(catalog: &StatementCatalog, role: &Role) -> Vec<NamedRow> {
 
 /// The privileges of an item such as `ann=r*w/bob`, each as `grantor,grantee,privilege,is_grantable`.
 pub(super) fn explode(catalog: &StatementCatalog, item: &str) -> Option<Vec<String>> {
-    let (grantee, rest) = item.split_once('=')?;
-    let (letters, grantor) = rest.split_once('/')?;
-    let [grantor, grantee] = [grantor, grantee].map(|name| role_id(&catalog.view, name).unwrap_or(EVERYBODY).0);
+    let (grantee, letters, grantor) = parse_item(item)?;
+    let [grantor, grantee] = [grantor, grantee].map(|name| role_id(&catalog.view, &name).unwrap_or(EVERYBODY).0);
     let of_privilege = |name: &str| {
         let (_, after) = letters.split_once(&Privileges::named(name)?.letters(Privileges::NONE))?;
         Some(format!("{grantor},{grantee},{name},{}", after.starts_with('*')))

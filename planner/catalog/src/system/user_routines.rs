@@ -6,6 +6,7 @@ use meridian_hyperfunctions::quote_identifier;
 use meridian_planner_syntax::name::QualifiedName;
 use meridian_planner_syntax::routines::routine::{ParameterMode, RoutineDefinition, RoutineParameter};
 use meridian_planner_syntax::routines::{literal, qualified};
+use meridian_proto::modifier::ARRAY_OID_BIT;
 use meridian_proto::object::{ObjectKind, SchemaObject, Trigger, TriggerEvent};
 use meridian_proto::role::{EVERYBODY, ObjectClass};
 
@@ -148,6 +149,9 @@ pub(super) fn type_oid(catalog: &StatementCatalog, name: &str) -> u32 {
 }
 
 fn row_type_oid(catalog: &StatementCatalog, name: &str) -> Option<u32> {
+    if let Some(element) = name.strip_suffix("[]") {
+        return row_type_oid(catalog, element).map(|oid| oid | ARRAY_OID_BIT);
+    }
     let name = QualifiedName::parse(name).ok()?;
     let of_view = || catalog.object(&name).filter(|object| matches!(object.kind, ObjectKind::View(_)));
     catalog.resolve(&name).map(|table| table.id.0).or_else(|| Some(of_view()?.oid))
