@@ -26,7 +26,7 @@ const NOTES: [&str; 3] =
 const VIEWS: [&str; 6] =
     ["hypertables", "dimensions", "chunks", "compression_settings", "continuous_aggregates", "jobs"];
 /// Tables with facts that no view shows, and their keys in the input. Not every version has each.
-const TABLES: [(&str, &str); 7] = [
+const TABLES: [(&str, &str); 9] = [
     ("_timescaledb_catalog.hypertable", "hypertable_ids"),
     ("_timescaledb_catalog.dimension", "dimension_ids"),
     ("_timescaledb_config.bgw_job", "bgw_job"),
@@ -34,6 +34,8 @@ const TABLES: [(&str, &str); 7] = [
     ("_timescaledb_catalog.continuous_agg", "continuous_agg"),
     ("_timescaledb_catalog.continuous_aggs_watermark", "watermarks"),
     ("_timescaledb_catalog.compression_settings", "compressed"),
+    ("_timescaledb_catalog.chunk_column_stats", "skipping"),
+    ("_timescaledb_catalog.hypertable_cagg_settings", "granular"),
 ];
 /// The beginnings of calls of functions that are built into the target, with the schema that the source writes.
 const BUILT_IN_CALLS: &str = "

@@ -12,7 +12,7 @@ use super::connection::{FailureContext, SqlEndpoint, first_row, is_final, litera
 use crate::failure::CommandFailure;
 
 /// The last minor version of TimescaleDB 2 whose catalog is known here.
-const MINOR_MAX: u32 = 29;
+const MINOR_MAX: u32 = 32;
 /// Longest time for which another session of the source waits for a reader. Its queries queue behind such a session.
 const BLOCKING_MAX: Duration = Duration::from_secs(3);
 const WATCH_INTERVAL: Duration = Duration::from_millis(250);

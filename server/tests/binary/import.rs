@@ -154,7 +154,13 @@ async fn a_hypertable_on_uuids_is_read_between_bounds_of_version_7() {
     source.run(include_str!("import/uuids.sql")).await;
     let run = |flags: &str| import(&postgres, &url(node.sql_port(), "meridian"), &format!("--schema events {flags}"));
 
-    let notes = ["compress_chunk_time_interval is not copied: events.log", "sparse indexes are not copied: events.log"];
+    source.run("UPDATE pg_extension SET extversion = '2.32.3' WHERE extname = 'timescaledb'").await;
+    let notes = [
+        "compress_chunk_time_interval is not copied: events.log",
+        "sparse indexes are not copied: events.log",
+        "granular refresh is not copied: events.log",
+        "direct_compress is not copied: events.log",
+    ];
     check(&run("--no-finish"), 0, &notes);
     let first = "SELECT min(entry) FROM _meridian_import WHERE entry LIKE 'piece %'";
     let condition = "id < '018cc778500070008000000000000000'::uuid OR id IS NULL";
@@ -162,6 +168,7 @@ async fn a_hypertable_on_uuids_is_read_between_bounds_of_version_7() {
 
     check(&run(""), 0, &["events.log | 2 | 2 | 0"]);
     compare(&source, &target, &["SELECT * FROM events.log ORDER BY 1"]).await;
+    assert_eq!(target.one("SELECT count(*) FROM pg_indexes WHERE indexname LIKE 'log_n_skip_%'").await, "1");
 }
 
 #[tokio::test]

@@ -50,6 +50,10 @@ FROM (
                            ORDER BY pronamespace = quote_ident(d.hypertable_schema)::regnamespace DESC LIMIT 1))
     FROM dimensions d JOIN hypertables USING (rel) WHERE integer_now_func IS NOT NULL
     UNION ALL
+    SELECT DISTINCT 7, rel, format('SELECT enable_chunk_skipping(%L, %L, if_not_exists => true)', rel, column_name)
+    FROM given, jsonb_to_recordset(input->'skipping') s (hypertable_id integer, column_name text)
+    JOIN hypertable_ids h ON h.id = hypertable_id JOIN hypertables USING (rel)
+    UNION ALL
     SELECT 8, rel,
            format('CREATE MATERIALIZED VIEW IF NOT EXISTS %s WITH (timescaledb.continuous, '
                   'timescaledb.materialized_only = %s, timescaledb.chunk_interval = %L) AS%s WITH NO DATA',

@@ -133,6 +133,16 @@ lists (what, name) AS (
     FROM given, jsonb_to_recordset(input->'compressed') s (relid text, index jsonb)
     JOIN hypertables ON rel = to_regclass(relid) WHERE index @> '[{"source": "config"}]'
     UNION ALL
+    SELECT 'a refresh computes all series of a stale bucket, so granular refresh is not copied', rel::text
+    FROM given, jsonb_to_recordset(input->'granular') g (hypertable_id integer)
+    JOIN hypertable_ids h ON h.id = hypertable_id JOIN hypertables USING (rel)
+    UNION ALL
+    -- TimescaleDB marks direct compression with this bit of a hypertable's status.
+    SELECT 'new rows wait for the compression policy, so direct_compress is not copied', rel::text
+    FROM given, jsonb_to_recordset(input->'hypertable_ids') s (id integer, status integer)
+    JOIN hypertable_ids USING (id) JOIN hypertables USING (rel)
+    WHERE status & 8 <> 0
+    UNION ALL
     SELECT 'security labels are not copied', objname FROM pg_seclabels WHERE provider <> 'timescaledb'
     UNION ALL
     SELECT 'subscriptions are not copied', quote_ident(subname) FROM pg_subscription JOIN database ON subdbid = database.oid
