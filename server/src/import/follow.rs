@@ -19,6 +19,7 @@ mod slot;
 mod ends;
 mod copy;
 mod definitions;
+mod types;
 mod summaries;
 mod routing;
 mod session;

@@ -1,7 +1,7 @@
 //! Reads the source's catalog and turns it into statements for the target. The queries are in `plan/`; the source
 //! formats the statements, since it knows how to quote and qualify its own names.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use clap::Args;
 use meridian_proto::chosen_slots::LARGE_CHUNK_ROWS;
@@ -103,6 +103,8 @@ pub struct ImportPlan {
     pub grants: Vec<ImportGrant>,
     /// The JSON of each table's shape, for a follower.
     pub shapes: Vec<String>,
+    /// The facts on which the values of each created type depend, for a follower.
+    pub types: BTreeMap<String, BTreeSet<String>>,
     pub aggregates: Vec<ImportAggregate>,
     /// The statements that fill materialized views, which then run as their owners.
     pub refreshes: Vec<ImportStep>,
@@ -361,6 +363,7 @@ impl<'a> Catalog<'a> {
         plan.before_rows = self.steps(include_str!("plan/before_rows.sql")).await?;
         if self.purpose == PlanPurpose::Follow {
             plan.shapes = self.strings(include_str!("plan/shapes.sql")).await?;
+            self.add_types(plan).await?;
         }
         plan.after_rows = self.steps(include_str!("plan/after_rows.sql")).await?;
         plan.after_rows.extend(self.sequence_values().await?);
@@ -376,6 +379,17 @@ impl<'a> Catalog<'a> {
         for call in self.source.query(BUILT_IN_CALLS, &[]).await? {
             for step in plan.before_rows.iter_mut().chain(&mut plan.after_rows) {
                 step.statement = without_schema(&step.statement, call.get(0), call.get(1));
+            }
+        }
+        Ok(())
+    }
+
+    async fn add_types(&self, plan: &mut ImportPlan) -> Result<(), Error> {
+        let created: BTreeSet<&str> = plan.before_rows.iter().filter_map(|step| step.object.as_deref()).collect();
+        for row in self.query("SELECT 'TYPE ' || whole::regtype, fact FROM type_facts").await? {
+            let name: String = row.get(0);
+            if created.contains(name.as_str()) {
+                plan.types.entry(name).or_default().insert(row.get(1));
             }
         }
         Ok(())

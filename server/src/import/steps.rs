@@ -13,7 +13,8 @@ pub struct ImportStep {
     pub object: Option<String>,
     /// The table or aggregate with which the statement's effect ends.
     pub relation: Option<String>,
-    /// The tables that a foreign key refers to, or that a continuous aggregate reads.
+    /// The tables that a foreign key refers to, or that a continuous aggregate reads. Before the rows, the types that
+    /// the statement defines or needs, each as `TYPE name`.
     pub referenced: Vec<String>,
     /// The statement that takes the effect back.
     pub undo: Option<String>,

@@ -43,6 +43,12 @@ pub enum TableChange {
     Recreate,
 }
 
+/// A statement that removes something from the target, and the script that then deletes its entries in the ledger.
+pub struct TargetUndo {
+    pub statement: String,
+    pub forgetting: String,
+}
+
 pub async fn read_signature(source: &Client) -> Result<Vec<String>, CommandFailure> {
     first_row(source, SIGNATURE).await.tried("read the source's definitions")
 }
@@ -54,7 +60,7 @@ impl TableChange {
     }
 
     /// `None` if the ranges and their rows stay as they are. NOT NULL is left to [`require_values`].
-    pub fn between(old: &TableShape, new: &TableShape) -> Option<Self> {
+    pub fn between(old: &TableShape, new: &TableShape, changed_types: &BTreeSet<String>) -> Option<Self> {
         let is_rewritten = old.traces.keys().any(|trace| !new.traces.contains_key(trace))
             || new.traces.iter().any(|(trace, is_harmless)| !is_harmless && !old.traces.contains_key(trace));
         let has_time_in_key = |shape: &TableShape| {
@@ -68,7 +74,12 @@ impl TableChange {
         let reuses_name = new.columns.iter().any(|column| {
             old.columns.iter().any(|earlier| earlier.name == column.name && earlier.number != column.number)
         });
-        if old.oid != new.oid || time_of(old) != time_of(new) || reuses_name {
+        let loses_type = old.columns.iter().any(|earlier| {
+            let Some(own_type) = &earlier.own_type else { return false };
+            changed_types.contains(own_type)
+                || find(new, earlier).is_some_and(|column| column.own_type != earlier.own_type)
+        });
+        if old.oid != new.oid || time_of(old) != time_of(new) || reuses_name || loses_type {
             return Some(Self::Recreate);
         }
 
@@ -196,39 +207,44 @@ pub async fn undo_outdated(
         _ => is_outdated(statement, record),
     };
     let undone = records.iter().filter(|(statement, record)| is_undone(statement, record));
-    undo_all(target, undone.map(|(statement, record)| (*statement, record)).collect()).await
+    undo_all(target, undone.map(|(statement, record)| undo_of(statement, record)).collect()).await
+}
+
+fn undo_of(statement: &str, record: &StepRecord) -> TargetUndo {
+    let mut forgetting = LedgerKey::Statement(statement.to_owned()).delete();
+    if let (StepKind::Aggregate, Some(name)) = (record.kind, &record.relation) {
+        forgetting += &format!("; {}", LedgerKey::Aggregate(name.clone()).delete());
+    }
+    TargetUndo { statement: record.undo.clone().unwrap_or_default(), forgetting }
 }
 
 /// A statement that fails is tried again as long as others succeed, since its object may have dependents.
-async fn undo_all(target: &Client, mut open: Vec<(&str, &StepRecord)>) -> Result<(), CommandFailure> {
+pub async fn undo_all(target: &Client, mut open: Vec<TargetUndo>) -> Result<(), CommandFailure> {
     while !open.is_empty() {
-        let mut failed = Vec::new();
+        let tried_count = open.len();
         let mut failure = None;
-        for &(statement, record) in &open {
-            let undo = record.undo.as_deref().unwrap_or_default();
-            match target.batch_execute(undo).await {
-                Ok(()) => forget(target, statement, record).await?,
+        for undo in std::mem::take(&mut open) {
+            match target.batch_execute(&undo.statement).await {
+                Ok(()) => target.batch_execute(&undo.forgetting).await.tried("record the progress")?,
                 Err(error) if is_final(&error) => {
-                    failure = Some(stop_at(undo, &reason(&error)));
-                    failed.push((statement, record));
+                    failure = Some(stop_at(&undo.statement, &reason(&error)));
+                    open.push(undo);
                 }
-                Err(error) => return Err(error).tried(&format!("run `{undo}`")),
+                Err(error) => return Err(error).tried(&format!("run `{}`", undo.statement)),
             }
         }
-        match failure {
-            Some(failure) if failed.len() == open.len() => return Err(failure),
-            _ => open = failed,
+        if let Some(failure) = failure
+            && open.len() == tried_count
+        {
+            return Err(failure);
         }
     }
     Ok(())
 }
 
-async fn forget(target: &Client, statement: &str, record: &StepRecord) -> Result<(), CommandFailure> {
-    let mut script = LedgerKey::Statement(statement.to_owned()).delete();
-    if let (StepKind::Aggregate, Some(name)) = (record.kind, &record.relation) {
-        script += &format!("; {}", LedgerKey::Aggregate(name.clone()).delete());
-    }
-    target.batch_execute(&script).await.tried("record the progress")
+/// `object` has its kind before its name, as in GRANT.
+pub fn drop_statement(object: &str) -> String {
+    format!("DROP {}", object.replacen(' ', " IF EXISTS ", 1))
 }
 
 /// Drops the routines, enums and collations that the plan no longer has. One that is in use waits for a later look.
@@ -236,12 +252,11 @@ pub async fn drop_outdated_objects(target: &Client, plan: &ImportPlan) -> Result
     let current: BTreeSet<&str> = plan.before_rows.iter().filter_map(ImportStep::lasting_object).collect();
     let ledger = ImportLedger::read(target).await?;
     for (object, _) in ledger.entries(&LedgerKey::Object(String::new())) {
-        let Some((kind, name)) = object.split_once(' ') else { continue };
-        if kind == "TABLE" || current.contains(object) {
+        if object.starts_with("TABLE ") || current.contains(object) {
             continue;
         }
 
-        let statement = format!("DROP {kind} IF EXISTS {name}");
+        let statement = drop_statement(object);
         match target.batch_execute(&format!("{statement}; {}", LedgerKey::Object(object.to_owned()).delete())).await {
             Ok(()) => print_line(&format!("followed: {statement}"))?,
             Err(error) if is_final(&error) => print_once(&format!("postponed: {statement}, since {}", reason(&error)))?,

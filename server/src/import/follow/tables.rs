@@ -25,7 +25,7 @@ pub struct TableShape {
     pub time_dimension_id: Option<i64>,
     /// False if a part is unlogged or foreign, so that its changes are not in the stream.
     pub is_streamed: bool,
-    /// Its files and the labels of its enums, each with whether it can appear without a change of rows.
+    /// Its files and names, each with whether it can appear without a change of rows.
     pub traces: BTreeMap<String, bool>,
 }
 
@@ -39,6 +39,8 @@ pub struct ColumnShape {
     #[serde(default)]
     pub collate_clause: String,
     pub base_type: String,
+    /// The enum, domain or composite type of its values or their elements, as `TYPE name`.
+    pub own_type: Option<String>,
     pub is_required: bool,
     pub is_generated: bool,
     /// The value in the rows from before ADD COLUMN.

@@ -12,10 +12,29 @@ new_labels AS (
                         || quote_literal(lead(enumlabel) OVER (PARTITION BY enumtypid ORDER BY enumsortorder)))
           FROM pg_enum) labels (enumtypid, enumsortorder, statement)
     GROUP BY enumtypid
+),
+-- The place of an attribute's statement has its type's OID before 16 bits for its number.
+type_attributes AS (
+    SELECT (oid::bigint << 16) + attnum AS place, oid, attname, target_type, collate_clause
+    FROM own_types JOIN attributes ON rel = typrelid
+),
+-- The statements that must run again when a follower has dropped a type.
+type_uses (stage, place, used) AS (
+    SELECT 2, oid::bigint, oid FROM defined_types
+    UNION ALL
+    SELECT 3, place, oid FROM type_attributes
+    UNION ALL
+    SELECT 4, r.oid::bigint, coalesce(nullif(typelem, 0), t.oid)
+    FROM routines r JOIN pg_depend ON (classid, objid, refclassid) = ('pg_proc'::regclass, r.oid, 'pg_type'::regclass)
+    JOIN pg_type t ON t.oid = refobjid
+    UNION ALL
+    SELECT 5, oid::bigint, contypid FROM pg_constraint WHERE contypid <> 0
 )
-SELECT statement, is_required, '{}'::text[] AS referenced,
+SELECT statement, is_required,
+       ARRAY(SELECT 'TYPE ' || used::regtype FROM type_uses u WHERE (u.stage, u.place) = (steps.stage, steps.place))
+           AS referenced,
        (SELECT format('ALTER DOMAIN %s DROP CONSTRAINT IF EXISTS %I', contypid::regtype, conname)
-        FROM pg_constraint WHERE stage = 5 AND oid = place::oid) AS undo,
+        FROM pg_constraint WHERE stage = 5 AND oid::bigint = place) AS undo,
        CASE WHEN stage = 4 THEN 'routine' WHEN stage = 6 THEN 'table' WHEN amendment IS NOT NULL THEN 'enum'
             WHEN stage = 1 THEN 'collation' ELSE 'definition' END AS kind,
        CASE stage WHEN 1 THEN (SELECT 'COLLATION ' || name FROM collations WHERE oid = place::oid)
@@ -43,8 +62,8 @@ FROM (
     -- An attribute may be of a younger type, so all attributes come after all types.
     SELECT 2, oid::bigint, format('CREATE TYPE %s AS ()', oid::regtype), true FROM own_types WHERE typtype = 'c'
     UNION ALL
-    SELECT 3, attnum, format('ALTER TYPE %s ADD ATTRIBUTE %I %s%s', oid::regtype, attname, target_type, collate_clause), true
-    FROM own_types JOIN attributes ON rel = typrelid
+    SELECT 3, place, format('ALTER TYPE %s ADD ATTRIBUTE %I %s%s', oid::regtype, attname, target_type, collate_clause), true
+    FROM type_attributes
     UNION ALL
     -- A generated column may call a function.
     SELECT 4, oid::bigint, rtrim(overlay(pg_get_functiondef(oid) PLACING 'CREATE' FROM 1 FOR 17), E'\n'), false

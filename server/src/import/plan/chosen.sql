@@ -135,6 +135,27 @@ kept_types AS (
     JOIN pg_type t ON t.oid = base.typarray AND has_arrays
                    OR t.typbasetype = k.oid AND t.oid IN (SELECT oid FROM own_types)
 ),
+-- The array keeps the planner's estimate small, by which it sizes the hash tables of the queries below.
+defined_types AS (
+    SELECT oid FROM pg_type WHERE typtype IN ('e', 'd', 'c') AND oid = ANY (ARRAY(SELECT oid FROM kept_types))
+),
+-- Each such type, with itself and all types within its values.
+type_parts AS (
+    SELECT oid AS whole, oid AS part FROM defined_types
+    UNION ALL
+    SELECT whole, inner_type FROM type_parts JOIN pg_type ON oid = part, unnest(
+        ARRAY[typelem, typbasetype] || ARRAY(SELECT atttypid FROM pg_attribute WHERE attrelid = typrelid)) inner_type
+    WHERE inner_type <> 0
+),
+-- A value keeps its text and its order as long as the facts of its type hold. A new label only adds a fact.
+type_facts AS (
+    SELECT whole, concat_ws(' ', part, part::regtype, typnotnull, (
+               SELECT string_agg(concat_ws(' ', attname, atttypid, atttypmod, attcollation), ', ' ORDER BY attnum)
+               FROM pg_attribute WHERE attrelid = typrelid)) AS fact
+    FROM type_parts JOIN pg_type ON oid = part
+    UNION ALL
+    SELECT whole, concat_ws(' ', oid, enumlabel) FROM type_parts JOIN pg_enum ON enumtypid = part
+),
 -- Domains are followed down to their base types.
 attribute_types AS (
     SELECT attrelid::regclass AS rel, attnum, atttypid AS type_id, atttypmod AS modifier FROM pg_attribute
@@ -160,6 +181,8 @@ mapped_attributes AS (
                 WHEN t.typcategory = 'A' AND t.typdelim = ',' THEN 'text[]'
                 ELSE 'text' END AS target_type,
            attcollation,
+           (SELECT d.oid FROM defined_types d WHERE d.oid IN (atttypid, type_id, t.typelem)
+            ORDER BY d.oid = atttypid DESC LIMIT 1) AS own_type,
            -- OID 100 is the collation of text, which is the database's.
            (SELECT ' COLLATE ' || name FROM collations
             WHERE oid = attcollation

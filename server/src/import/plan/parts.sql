@@ -12,8 +12,8 @@ ranks AS (
 ),
 -- A new column in the place of a dropped one, or a renamed label, changes rows without a write.
 readings AS (
-    SELECT rel, md5(string_agg(concat_ws(' ', attnum, e.oid, enumlabel), ' ' ORDER BY attnum, e.oid)) AS columns_hash
-    FROM attributes LEFT JOIN pg_enum e ON enumtypid IN (type_id, element_id) GROUP BY rel
+    SELECT rel, md5(string_agg(concat_ws(' ', attnum, fact), ' ' ORDER BY attnum, fact)) AS columns_hash
+    FROM attributes LEFT JOIN type_facts ON whole = own_type GROUP BY rel
 )
 SELECT b.rel::text AS origin, name, ARRAY(SELECT unnest(data_nodes) ORDER BY 1) AS data_nodes,
        f.rank AS start, e.rank AS "end", columns_hash

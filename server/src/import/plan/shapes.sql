@@ -33,9 +33,6 @@ traces AS (
     SELECT rel, format('name %s %s', part, t.xmin), true
     FROM parts JOIN pg_class c ON c.oid = part JOIN pg_type t ON t.oid = reltype
     WHERE part = rel OR relispartition
-    UNION ALL
-    SELECT rel, format('label %s %s', e.oid, enumlabel), true
-    FROM columns JOIN pg_enum e ON enumtypid IN (type_id, element_id)
 )
 SELECT jsonb_build_object(
     'name', t.rel::text,
@@ -55,6 +52,7 @@ SELECT jsonb_build_object(
         SELECT jsonb_agg(jsonb_build_object(
             'number', attnum, 'name', attname, 'quoted', quote_ident(attname), 'target_type', target_type,
             'collate_clause', coalesce(collate_clause, ''), 'base_type', checked_type,
+            'own_type', 'TYPE ' || own_type::regtype,
             'is_required', attnotnull, 'is_generated', attgenerated <> '',
             'older_value', (SELECT (attmissingval::text::text[])[1] FROM parts p JOIN pg_attribute a ON attrelid = part
                             WHERE p.rel = t.rel AND a.attname = c.attname AND atthasmissing LIMIT 1)) ORDER BY attnum)

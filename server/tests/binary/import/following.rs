@@ -192,6 +192,35 @@ async fn changes_of_definitions_are_followed() {
 
 #[tokio::test]
 #[ignore = "second suite: needs PostgreSQL"]
+async fn a_changed_type_is_made_anew_with_its_tables_and_routines() {
+    let (postgres, node) = (PostgresServer::start_with(&LOGICAL), ServerNode::start());
+    let (source, target) = (postgres.connect().await, node.connect().await);
+    source.run(include_str!("types.sql")).await;
+    let _follower = Follower::start(&postgres, &node, "");
+    await_filled(&target).await;
+
+    let copies = target.rows(&snapshots_of("growing")).await;
+    source.run(include_str!("changed_types.sql")).await;
+    let queries = [
+        "SELECT pair, (pair).first, pairs, first_of(pair) FROM pairs",
+        "TABLE firsts",
+        "TABLE nested",
+        "SELECT enum_range(NULL::mood), enum_range(NULL::level), enum_range(NULL::color)",
+        "SELECT * FROM levels ORDER BY 1",
+        "SELECT * FROM amounts ORDER BY 1",
+        "SELECT side, pg_typeof(side) FROM sides",
+    ];
+    await_equal(&source, &target, &queries).await;
+    // A new label changes no stored value.
+    assert_eq!(target.rows(&snapshots_of("growing")).await, copies);
+
+    check(&import(&postgres, &url(node.sql_port(), "meridian"), "--finish"), 0, &["The import is finished."]);
+    compare(&source, &target, &queries).await;
+    assert_eq!(target.fail("INSERT INTO amounts VALUES (-1)").await.0, "23514");
+}
+
+#[tokio::test]
+#[ignore = "second suite: needs PostgreSQL"]
 async fn compression_adds_no_rows_and_a_dropped_chunk_keeps_its_buckets() {
     let (postgres, node) = (PostgresServer::start_with(&LOGICAL), ServerNode::start());
     let (source, target) = (postgres.connect().await, node.connect().await);

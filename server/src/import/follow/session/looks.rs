@@ -19,6 +19,7 @@ use crate::import::follow::slot::SourceMoment;
 use crate::import::follow::summaries::{fill_and_start, has_unfilled};
 use crate::import::follow::tables::{FollowedTable, TableShape};
 use crate::import::follow::times::TimeKind;
+use crate::import::follow::types::{drop_types, find_changed_types, record_types};
 use crate::import::ledger::{ImportLedger, LedgerKey};
 use crate::import::progress::print_once;
 use crate::import::target::TargetFacts;
@@ -62,25 +63,30 @@ impl FollowerSession<'_> {
         let shapes = plan.shapes.iter().map(|shape| from_json(shape).map(FollowedTable::of_shape));
         let tables: Vec<FollowedTable> = shapes.collect::<Result<_, _>>()?;
 
+        let earlier = ImportLedger::read(self.target).await?;
+        let changed_types = find_changed_types(&earlier, &plan)?;
         let mut changes = BTreeMap::new();
         for (name, old) in &self.shapes {
             let new = tables.iter().find(|table| table.shape.name == *name);
-            let change = new.map_or(Some(TableChange::Recreate), |new| TableChange::between(old, &new.shape));
+            let change =
+                new.map_or(Some(TableChange::Recreate), |new| TableChange::between(old, &new.shape, &changed_types));
             changes.extend(change.map(|change| (name.clone(), change)));
         }
         self.check_not_copied(&changes)?;
 
         let dropped = changes.iter().filter(|(_, change)| **change == TableChange::Recreate);
         let dropped: BTreeSet<String> = dropped.map(|(name, _)| name.clone()).collect();
-        let alters_columns = changes.values().any(TableChange::alters_columns);
-        undo_outdated(self.target, &ImportLedger::read(self.target).await?, &plan, &dropped, alters_columns).await?;
+        let alters_columns = !changed_types.is_empty() || changes.values().any(TableChange::alters_columns);
+        undo_outdated(self.target, &earlier, &plan, &dropped, alters_columns).await?;
         for name in &dropped {
             self.drop_table(name).await?;
         }
         drop_outdated_objects(self.target, &plan).await?;
+        drop_types(self.target, &plan, &changed_types).await?;
 
         let ledger = begin(self.target, &facts, &read_source_name(self.source).await?, &plan).await?;
         let postponed = create_tables(self.target, &ledger, &plan, &self.shapes.keys().cloned().collect()).await?;
+        record_types(self.target, &plan).await?;
         for table in tables {
             let change = changes.remove(&table.shape.name);
             self.adopt_table(table, change).await?;
