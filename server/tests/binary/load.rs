@@ -1,5 +1,6 @@
 //! `meridian load`: files as people save them, ambiguous and bad files, and loads that resume.
 
+mod exports;
 mod formats;
 mod losses;
 mod second_runs;

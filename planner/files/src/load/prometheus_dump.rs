@@ -2,9 +2,10 @@
 //! columns of remote write.
 
 use std::io::{self, BufRead, Read};
+use std::str::Chars;
 
 use meridian_proto::SqlType;
-use serde_json::{Deserializer, Map, Value};
+use serde_json::{Map, Value};
 
 use super::input::TextReader;
 use super::record::{CellKind, RECORD_BYTES_MAX, TextRecord, malformed};
@@ -74,10 +75,41 @@ fn parse_labels(mut text: &str) -> Option<Map<String, Value>> {
     Some(labels)
 }
 
-/// Go quotes printable strings as JSON does.
+/// Reads a string as Go's `strconv.Quote` writes it. JSON lacks most of its escapes for unprintable characters.
 fn take_string(text: &mut &str) -> Option<String> {
-    let mut strings = Deserializer::from_str(text).into_iter::<String>();
-    let string = strings.next()?.ok()?;
-    *text = &text[strings.byte_offset()..];
+    let mut characters = text.strip_prefix('"')?.chars();
+    let mut string = String::new();
+    loop {
+        match characters.next()? {
+            '"' => break,
+            '\\' => string.push(take_escape(&mut characters)?),
+            other => string.push(other),
+        }
+    }
+    *text = characters.as_str();
     Some(string)
+}
+
+fn take_escape(characters: &mut Chars<'_>) -> Option<char> {
+    match characters.next()? {
+        'a' => Some('\x07'),
+        'b' => Some('\x08'),
+        'f' => Some('\x0c'),
+        'n' => Some('\n'),
+        'r' => Some('\r'),
+        't' => Some('\t'),
+        'v' => Some('\x0b'),
+        // A higher byte stands for text that is no UTF-8.
+        'x' => take_code_point(characters, 2).filter(char::is_ascii),
+        'u' => take_code_point(characters, 4),
+        'U' => take_code_point(characters, 8),
+        plain @ ('"' | '\\') => Some(plain),
+        _ => None,
+    }
+}
+
+fn take_code_point(characters: &mut Chars<'_>, digit_count: usize) -> Option<char> {
+    let (digits, rest) = characters.as_str().split_at_checked(digit_count)?;
+    *characters = rest.chars();
+    char::from_u32(u32::from_str_radix(digits, 16).ok()?)
 }

@@ -325,7 +325,7 @@ fn for_points(
         // The block may end within a string, so a bad line is tried again with more text after it.
         reader.keep_from(failure.as_ref().map(|(number, _)| *number));
         if let Some((_, error)) = failure
-            && (reader.is_at_end || reader.bucket != reader.next_bucket || reader.block.len() > LINE_BYTES_MAX)
+            && (reader.is_at_end || reader.block.len() > LINE_BYTES_MAX)
         {
             return Err(error);
         }
@@ -339,37 +339,67 @@ struct BlockReader {
     block: Vec<u8>,
     lines_before: u64,
     bucket: Bucket,
-    /// The bucket of the next block.
-    next_bucket: Bucket,
+    /// The line after the block, if it looks like a directive. It is one unless the block ends within a string.
+    held_line: Vec<u8>,
     /// Whether the lines are the statements at the top of an export.
     is_in_ddl: bool,
     is_at_end: bool,
+}
+
+/// A line of an export that is no point.
+enum ExportDirective {
+    Database(String),
+    Policy(String),
+    Section { is_ddl: bool },
+    Statement,
 }
 
 impl BlockReader {
     /// Appends lines. Returns false once all were parsed.
     fn fill(&mut self, text: &mut impl BufRead) -> std::io::Result<bool> {
         let size_wanted = BLOCK_BYTES.max(2 * self.block.len());
-        if self.block.is_empty() {
-            self.bucket.clone_from(&self.next_bucket);
+        let held_line = std::mem::take(&mut self.held_line);
+        match self.parse_directive(&held_line) {
+            Some(directive) if self.block.is_empty() => self.take_directive(directive),
+            _ => self.block.extend(held_line),
         }
-        while !self.is_at_end && self.block.len() < size_wanted && self.bucket == self.next_bucket {
+
+        while !self.is_at_end && self.block.len() < size_wanted {
             let start = self.block.len();
             self.is_at_end = text.by_ref().take(LINE_BYTES_MAX as u64).read_until(b'\n', &mut self.block)? == 0;
-            let line = self.block[start..].trim_ascii();
-            let value_of =
-                |comment: &str| Some(String::from_utf8_lossy(line.strip_prefix(comment.as_bytes())?).trim().to_owned());
-            if let Some(database) = value_of("# CONTEXT-DATABASE:") {
-                self.next_bucket[0] = database;
-            } else if let Some(policy) = value_of("# CONTEXT-RETENTION-POLICY:") {
-                self.next_bucket[1] = policy;
-            } else if line == b"# DDL" || line == b"# DML" {
-                self.is_in_ddl = line == b"# DDL";
-            } else if self.is_in_ddl && line.starts_with(b"CREATE ") {
-                self.block[start] = b'#';
+            if self.parse_directive(&self.block[start..]).is_some() {
+                self.held_line = self.block.split_off(start);
+                return Ok(true);
             }
         }
         Ok(!self.block.is_empty())
+    }
+
+    fn parse_directive(&self, line: &[u8]) -> Option<ExportDirective> {
+        let line = line.trim_ascii();
+        let value_of =
+            |comment: &str| Some(String::from_utf8_lossy(line.strip_prefix(comment.as_bytes())?).trim().to_owned());
+        if let Some(database) = value_of("# CONTEXT-DATABASE:") {
+            Some(ExportDirective::Database(database))
+        } else if let Some(policy) = value_of("# CONTEXT-RETENTION-POLICY:") {
+            Some(ExportDirective::Policy(policy))
+        } else if line == b"# DDL" || line == b"# DML" {
+            Some(ExportDirective::Section { is_ddl: line == b"# DDL" })
+        } else if self.is_in_ddl && line.starts_with(b"CREATE ") {
+            Some(ExportDirective::Statement)
+        } else {
+            None
+        }
+    }
+
+    fn take_directive(&mut self, directive: ExportDirective) {
+        self.lines_before += 1;
+        match directive {
+            ExportDirective::Database(database) => self.bucket[0] = database,
+            ExportDirective::Policy(policy) => self.bucket[1] = policy,
+            ExportDirective::Section { is_ddl } => self.is_in_ddl = is_ddl,
+            ExportDirective::Statement => {}
+        }
     }
 
     /// Drops the lines before the one with this number in the block, or all.
