@@ -1,5 +1,6 @@
 //! `has_table_privilege` and similar functions.
 
+use meridian_hyperfunctions::quote_identifier;
 use meridian_planner_base::catalog_types::CatalogType;
 use meridian_planner_base::error::SqlError;
 use meridian_planner_logical::functions::identifiers::ObjectLookup;
@@ -74,10 +75,23 @@ fn actor(context: &SystemCallContext, arguments: &RowArguments, count: usize) ->
     if arguments.len() < count {
         return Ok(EffectiveRole::clone(&catalog.actor));
     }
-    let oid = object(context, arguments, 0, CatalogType::Regrole)?.unwrap_or_default();
+    let oid = exact_object(context, arguments, 0, CatalogType::Regrole)?.unwrap_or_default();
     let role = catalog.view.roles().find(|role| role.id == RoleId(oid));
     let missing = || SqlError::new(UNDEFINED_OBJECT, format!("role with OID {oid} does not exist"));
     role.map(|role| EffectiveRole::of_role(&catalog.view, &role)).ok_or_else(missing)
+}
+
+/// A role or a schema. Unlike the name of a table, its name is given as it is stored, without quotes.
+fn exact_object(
+    context: &SystemCallContext,
+    arguments: &RowArguments,
+    place: usize,
+    catalog_type: CatalogType,
+) -> Result<Option<u32>, SqlError> {
+    match arguments.text(place) {
+        Some(name) => context.objects.find(catalog_type, &quote_identifier(name)).map(Some),
+        None => Ok(arguments.oid(place)),
+    }
 }
 
 fn always(arguments: &RowArguments, known: &[&str]) -> Result<CatalogValue, SqlError> {
@@ -174,7 +188,7 @@ fn holds_on_column(
 fn on_schema(context: &SystemCallContext, arguments: &RowArguments) -> Result<CatalogValue, SqlError> {
     let requested = requested_privileges(arguments, &["CREATE", "USAGE"])?;
     let actor = actor(context, arguments, 3)?;
-    let found = object(context, arguments, object_place(arguments), CatalogType::Regnamespace)?;
+    let found = exact_object(context, arguments, object_place(arguments), CatalogType::Regnamespace)?;
     let name = found.map(|oid| context.objects.name(CatalogType::Regnamespace, oid)).transpose()?;
     let Some(oid) = found.filter(|_| name.flatten().is_some()) else { return Ok(CatalogValue::Null) };
     let is_catalog = oid < meridian_proto::FIRST_OID && oid != meridian_proto::role::PUBLIC_SCHEMA_OID;
@@ -196,7 +210,7 @@ fn on_database(context: &SystemCallContext, arguments: &RowArguments) -> Result<
 fn has_role(context: &SystemCallContext, arguments: &RowArguments) -> Result<CatalogValue, SqlError> {
     let requested = requested_privileges(arguments, &["MEMBER", "USAGE"])?;
     let actor = actor(context, arguments, 3)?;
-    let Some(role) = object(context, arguments, object_place(arguments), CatalogType::Regrole)? else {
+    let Some(role) = exact_object(context, arguments, object_place(arguments), CatalogType::Regrole)? else {
         return Ok(CatalogValue::Null);
     };
     let role = RoleId(role);
