@@ -102,7 +102,9 @@ async fn hypertables_come_with_their_settings_aggregates_and_policies() {
     let (postgres, node) = (PostgresServer::start(), ServerNode::start());
     let (source, target) = (postgres.connect().await, node.connect().await);
     source.run(include_str!("import/timescaledb.sql")).await;
+    source.run("CREATE INDEX by_device ON _timescaledb_internal._materialized_hypertable_3 (device)").await;
     let output = import(&postgres, &url(node.sql_port(), "meridian"), "");
+    assert_eq!(target.one("SELECT count(*) FROM pg_indexes WHERE indexname = 'by_device'").await, "1");
     check(&output, 1, &["conditions | 3 | 6 | 6", "ticks | 2 | 2 | 2", "daily | 1 | 3 | 3", "copying: 8 of 8 rows"]);
     check(&output, 1, &["job 1000 (policy_retention of conditions) is scheduled", "source: policy_retention of daily"]);
     check(&output, 1, &["spread has 3 of its 4 rows; all of them are in public.spread_stored", "tops is missing"]);
@@ -320,7 +322,6 @@ async fn settings_are_copied_and_everything_else_gets_a_note() {
         "every role may use: pg_sleep(double precision), type amount",
         "type span is not copied",
         "constraint filled of gaps is a NOT NULL that is not valid",
-        "index by_day is not copied",
         "operator ===(integer,integer) is not copied",
         "publication everything is not copied",
         "NOT NULL of single partitions are not copied: part",
@@ -337,7 +338,16 @@ async fn settings_are_copied_and_everything_else_gets_a_note() {
         let target = SqlClient::try_connect_as(node.sql_port(), user, "meridian").await.unwrap();
         compare(&source, &target, &queries).await;
     }
-    node.connect().await.run("INSERT INTO pay VALUES (2)").await;
+
+    let (source, target) = (SqlClient::connect_to(postgres.port(), "shop").await, node.connect().await);
+    let queries = [
+        "SELECT to_regtype('public.unlabeled') IS NULL, to_regclass('public.by_day') IS NULL",
+        "SELECT obj_description(oid, 'pg_trigger') FROM pg_trigger WHERE tgname = 'pass'",
+        "SELECT has_table_privilege('Bob', 'm', 'SELECT'), has_schema_privilege('Bob', 'App; 1', 'USAGE')",
+        "SELECT pg_has_role('Bob', 'ann', 'MEMBER'), pg_has_role('bob', 'Bob', 'MEMBER')",
+    ];
+    compare(&source, &target, &queries).await;
+    target.run("INSERT INTO pay VALUES (2); REFRESH MATERIALIZED VIEW CONCURRENTLY days").await;
 }
 
 #[tokio::test]

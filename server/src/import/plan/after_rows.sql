@@ -68,6 +68,15 @@ FROM (
                           CASE r.relkind WHEN 'm' THEN ' WITH NO DATA' END)
     FROM relations r JOIN pg_class ON oid = rel WHERE r.relkind IN ('v', 'm') AND rel NOT IN (SELECT rel FROM aggregates)
     UNION ALL
+    SELECT 10, indexrelid, pg_get_indexdef(indexrelid)
+    FROM relations JOIN pg_index ON indrelid = rel WHERE relkind = 'm' AND indisvalid
+    UNION ALL
+    -- TimescaleDB gives an aggregate's index to its store, after which it names those that it makes by itself.
+    SELECT 10, indexrelid, format('CREATE INDEX %I ON %s USING %s', relname, rel,
+                                  split_part(pg_get_indexdef(indexrelid), format(' ON %s USING ', store), 2))
+    FROM aggregates JOIN pg_index ON indrelid = store JOIN pg_class c ON c.oid = indexrelid
+    WHERE relname !~ '^_materialized_hypertable_'
+    UNION ALL
     SELECT 10, t.oid, pg_get_triggerdef(t.oid)
     FROM relations JOIN pg_trigger t ON tgrelid = rel JOIN pg_proc p ON p.oid = tgfoid
     WHERE NOT tgisinternal AND tgenabled IN ('O', 'A') AND pronamespace::regnamespace::text !~ '^_timescaledb'

@@ -12,6 +12,8 @@ new_labels AS (
                         || quote_literal(lead(enumlabel) OVER (PARTITION BY enumtypid ORDER BY enumsortorder)))
           FROM pg_enum) labels (enumtypid, enumsortorder, statement)
     GROUP BY enumtypid
+    UNION ALL
+    SELECT oid, '' FROM pg_type WHERE typtype = 'e' AND oid NOT IN (SELECT enumtypid FROM pg_enum)
 ),
 -- The place of an attribute's statement has its type's OID before 16 bits for its number.
 type_attributes AS (
@@ -50,9 +52,9 @@ FROM (
     SELECT 2, t.oid::bigint,
            format('CREATE TYPE %s AS ENUM (%s)', t.oid::regtype,
                   string_agg(quote_literal(enumlabel), ', ' ORDER BY enumsortorder)), true
-    FROM pg_type t JOIN pg_enum ON enumtypid = t.oid
-    WHERE typnamespace IN (SELECT oid FROM schemas) OR t.oid IN (SELECT typbasetype FROM domains)
-       OR t.oid IN (SELECT unnest(ARRAY[type_id, element_id]) FROM attributes)
+    FROM pg_type t LEFT JOIN pg_enum ON enumtypid = t.oid
+    WHERE typtype = 'e' AND (typnamespace IN (SELECT oid FROM schemas) OR t.oid IN (SELECT typbasetype FROM domains)
+                             OR t.oid IN (SELECT unnest(ARRAY[type_id, element_id]) FROM attributes))
     GROUP BY t.oid
     UNION ALL
     SELECT 2, oid::bigint, format('CREATE DOMAIN %s AS %s%s%s', oid::regtype, format_type(typbasetype, typtypmod),

@@ -16,6 +16,9 @@
         WHEN 'pg_policy'::regclass THEN
             (SELECT format('POLICY %I ON %s', polname, rel) FROM pg_policy JOIN tables ON rel = polrelid
              WHERE oid = objoid)
+        WHEN 'pg_trigger'::regclass THEN
+            (SELECT format('TRIGGER %I ON %s', tgname, rel) FROM pg_trigger JOIN relations ON rel = tgrelid
+             WHERE oid = objoid AND NOT tgisinternal AND tgenabled IN ('O', 'A'))
         WHEN 'pg_namespace'::regclass THEN (SELECT 'SCHEMA ' || name FROM containers WHERE (kind, oid) = ('SCHEMA', objoid))
         WHEN 'pg_type'::regclass THEN
             (SELECT kind || ' ' || name FROM containers WHERE kind IN ('TYPE', 'DOMAIN') AND oid = objoid)

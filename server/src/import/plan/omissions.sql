@@ -23,7 +23,7 @@ others AS (
     UNION ALL SELECT tableoid, oid, typnamespace FROM pg_type WHERE typtype IN ('b', 'r') AND typcategory <> 'A'
     UNION ALL
     SELECT 'pg_class'::regclass, indexrelid, 0 FROM relations JOIN pg_index ON indrelid = rel
-    WHERE relkind = 'm' OR NOT indisvalid
+    WHERE NOT indisvalid
 ),
 partitions AS (
     SELECT relid AS rel FROM tables, pg_partition_tree(rel) WHERE relkind = 'p' AND level > 0
@@ -113,10 +113,6 @@ lists (what, name) AS (
     UNION ALL
     SELECT 'CACHE and UNLOGGED are not copied for the sequences', rel::text
     FROM sequences JOIN pg_sequence ON seqrelid = rel JOIN pg_class ON oid = rel WHERE seqcache > 1 OR relpersistence = 'u'
-    UNION ALL
-    SELECT 'the indexes of continuous aggregates are not copied', indexrelid::regclass::text
-    FROM aggregates JOIN pg_index ON indrelid = store JOIN pg_class c ON c.oid = indexrelid
-    WHERE relname !~ '^_materialized_hypertable_'
     UNION ALL
     SELECT 'custom partitioning functions are not copied', format('%s.%I', rel, column_name)
     FROM given, jsonb_to_recordset(input->'dimension_ids') d (
