@@ -2,8 +2,10 @@
 
 use std::sync::Arc;
 
+use meridian_hyperfunctions::quote_identifier;
 use meridian_planner_base::catalog_types::CatalogType;
 use meridian_planner_base::error::SqlError;
+use meridian_planner_base::settings::search_path::schemas_of_path;
 use meridian_planner_base::summary_types::SummaryType;
 use meridian_planner_binder::registry::TypePattern;
 use meridian_planner_binder::registry::yields;
@@ -77,6 +79,7 @@ impl Session {
     ) -> Result<(), SqlError> {
         let mut callee = resolved(routine.clone(), catalog)?;
         self.define_defaults(&mut callee.routine, catalog)?;
+        self.fill_current_settings(&mut callee.routine)?;
         let callee = Arc::new(callee);
         let (routine, object) = (&callee.routine, self.stored_routine(&callee.routine)?);
         match conflicting_routine(&object, routine, catalog) {
@@ -146,6 +149,7 @@ impl Session {
             RoutineChange::Rename(name) => routine.name.name.clone_from(name),
             RoutineChange::Move(schema) => routine.name.schema = Some(schema.clone()),
         }
+        self.fill_current_settings(&mut routine)?;
         let object = SchemaObject { oid: old.oid, ..self.stored_routine(&routine)? };
         if routine.name != before {
             catalog.namespace_for_new(&routine.name)?;
@@ -176,6 +180,16 @@ impl Session {
             let Some(text) = default else { continue };
             let scope = ExpressionScope::Parameter(type_name.clone());
             *text = DefinitionPrinter::new(&self.planning(catalog), catalog).routine_expression(text, &scope)?;
+        }
+        Ok(())
+    }
+
+    /// Gives the settings of SET FROM CURRENT the values that they have in this session.
+    fn fill_current_settings(&self, routine: &mut RoutineDefinition) -> Result<(), SqlError> {
+        let wanted = std::mem::take(&mut routine.settings_from_current);
+        for (name, value) in routine.settings.iter_mut().filter(|(name, _)| wanted.contains(name)) {
+            let current = self.settings().get(name)?;
+            *value = if name.eq_ignore_ascii_case("search_path") { without_needless_quotes(&current) } else { current };
         }
         Ok(())
     }
@@ -248,6 +262,14 @@ fn resolved(mut routine: RoutineDefinition, catalog: &StatementCatalog) -> Resul
         }
         _ => Ok(callee),
     }
+}
+
+/// A routine's definition shows each schema of its path as a string, where quotes would belong to the name.
+fn without_needless_quotes(path: &str) -> String {
+    let spell = |schema: String| {
+        if schema.contains([',', '"']) || schema.trim() != schema { quote_identifier(&schema) } else { schema }
+    };
+    schemas_of_path(path, "$user").into_iter().map(spell).collect::<Vec<_>>().join(", ")
 }
 
 fn check_parameters(parameters: &[RoutineParameter]) -> Result<(), SqlError> {

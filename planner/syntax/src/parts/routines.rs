@@ -73,6 +73,8 @@ pub struct RoutineDefinition {
     pub is_definer: bool,
     /// Parameters of the session that have other values during a call.
     pub settings: Vec<(String, String)>,
+    /// The settings of SET FROM CURRENT. The session fills in their values before it stores the routine.
+    pub settings_from_current: Vec<String>,
     /// The grammar of the body and the defaults.
     pub grammar: SqlGrammar,
 }

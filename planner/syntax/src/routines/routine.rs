@@ -239,7 +239,11 @@ impl RoutineDefinition {
                 let (prefix, name) = cursor.qualified()?;
                 let name = prefix.map_or_default(|prefix| prefix + ".") + &name;
                 self.settings.retain(|(other, _)| !other.eq_ignore_ascii_case(&name));
-                if word == "set" {
+                self.settings_from_current.retain(|other| !other.eq_ignore_ascii_case(&name));
+                if word == "set" && cursor.eat_words(&["from", "current"]) {
+                    self.settings_from_current.push(name.clone());
+                    self.settings.push((name, String::new()));
+                } else if word == "set" {
                     self.settings.push((name, setting(cursor)?));
                 }
             }
@@ -358,9 +362,6 @@ pub(crate) fn language(cursor: &mut TokenCursor) -> Result<String, SqlError> {
 }
 
 fn setting(cursor: &mut TokenCursor) -> Result<String, SqlError> {
-    if cursor.is_word("from") {
-        return Err(SqlError::unsupported("SET FROM CURRENT is not supported").with_hint("Name the value."));
-    }
     if !cursor.eat(&Token::Eq) {
         cursor.expect_word("to")?;
     }
