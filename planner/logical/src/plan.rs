@@ -37,6 +37,7 @@ use crate::generic_plan::GenericPlanBuilder;
 use crate::generic_values::{check_reusable, with_compilable_parameters};
 use crate::lower::{LoweringContext, QueryLowering, calls_routine};
 use crate::names::NameResolver;
+use crate::parameters::parameter_uses;
 use crate::passes::{SpecialCalls, join_subqueries, optimize};
 use crate::relations::RelationProvider;
 use crate::rules::denied_calls::{DeniedCall, check_calls};
@@ -176,6 +177,34 @@ impl<'a> StatementPlanner<'a> {
             if let QueryParameter::Typed(parameter_type) = parameter { Some(parameter_type.clone()) } else { None }
         };
         self.parameters.lock().all.iter().map(known).collect()
+    }
+
+    /// The value of a name, an OID or an enum arrives as a string or a bigint, and each of its uses converts it alone.
+    /// Lets such parameters of a described query be bound in that way, and returns whether any has several uses.
+    pub fn retype_shared_parameters(&self, query: &ast::Query) -> bool {
+        let as_sent = |parameter: &QueryParameter| match parameter {
+            QueryParameter::Typed(own @ (ExprType::Catalog(_) | ExprType::Enum(_))) => Some(match own.sql_type(None) {
+                SqlType::Text => QueryParameter::Value(ScalarValue::Utf8(None)),
+                other => QueryParameter::declared(&other),
+            }),
+            _ => None,
+        };
+        let mut parameters = self.parameters.lock();
+        if !parameters.all.iter().any(|parameter| as_sent(parameter).is_some()) {
+            return false;
+        }
+
+        let uses = parameter_uses(query);
+        let mut has_changed = false;
+        for (number, parameter) in (1_usize..).zip(&mut parameters.all) {
+            if uses.get(&number).is_some_and(|count| *count > 1)
+                && let Some(sent) = as_sent(parameter)
+            {
+                *parameter = sent;
+                has_changed = true;
+            }
+        }
+        has_changed
     }
 
     pub(crate) fn statement(&self) -> LoweringContext<'_> {

@@ -579,8 +579,15 @@ pub(crate) fn analyse(
 ) -> Result<(Vec<SqlType>, Vec<OutputColumn>), SqlError> {
     let planning = planning.with_types(known);
     let mut known = known.to_vec();
-    let planned = planning.query(query)?;
+    let mut planned = planning.query(query)?;
     learn_of(&planning, &mut known);
+
+    // The columns must be those of an execution. That also reports any error that only this binding has.
+    if planning.retype_shared_parameters(query)
+        && let Ok(as_executed) = planning.query(query)
+    {
+        planned = as_executed;
+    }
     Ok((default_to_text(known), traced_columns_by(&planned.plan, planned.columns, table_of_scan)))
 }
 

@@ -269,6 +269,21 @@ async fn binary_rows(sql: &SqlClient, query: &str) -> Vec<(u32, Option<Vec<u8>>)
 }
 
 #[tokio::test]
+async fn a_parameter_that_meets_a_name_or_an_enum_can_be_returned_too() {
+    let node = ServerNode::start();
+    let sql = node.connect().await;
+    sql.run("CREATE TYPE side AS ENUM ('t'); CREATE TABLE t (side side); INSERT INTO t VALUES ('t')").await;
+
+    for source in ["pg_class WHERE relname = $1", "t WHERE side = $1"] {
+        let query = format!("SELECT $1 FROM {source} UNION ALL SELECT $1 FROM {source}");
+        for _ in 0..3 {
+            let rows = sql.client.query(&query, &[&"t"]).await.unwrap();
+            assert_eq!(rows.iter().map(|row| row.get(0)).collect::<Vec<&str>>(), ["t", "t"], "{query}");
+        }
+    }
+}
+
+#[tokio::test]
 async fn parameters_keep_their_declared_types() {
     let node = ServerNode::start();
     let sql = node.connect().await;
