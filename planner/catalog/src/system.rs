@@ -13,6 +13,8 @@ mod indexes;
 
 mod relations;
 mod cached;
+mod view_sources;
+mod view_columns;
 
 mod enums;
 mod row_types;
@@ -40,7 +42,6 @@ mod notifications;
 
 mod objects;
 
-mod view_sources;
 mod dependencies;
 mod standard_usage;
 

@@ -16,7 +16,7 @@ use crate::tree::{BoundCase, BoundExpr, BoundQuery, ExprKind, ResolvedCall, coll
 use crate::types::{CITEXT, ExprType, TypeCategory};
 
 pub struct ExprDeparser<'a> {
-    /// A query of `bind_values` with one target, over at most one given row.
+    /// A query of `bind_values` with one target, over one given row at most, or over a trigger's two.
     pub query: &'a BoundQuery,
     /// Whether parentheses are left out where precedence makes them needless.
     pub is_pretty: bool,
@@ -38,8 +38,12 @@ impl ExprDeparser<'_> {
 
     fn form(&self, value: &BoundExpr) -> Option<String> {
         Some(match &value.node {
+            ExprKind::Column(column) if let [row] = self.query.relations.as_slice() => {
+                quote_identifier(&row.columns.get(column.position)?.name)
+            }
             ExprKind::Column(column) => {
-                quote_identifier(&self.query.relations.first()?.columns.get(column.position)?.name)
+                let row = self.query.relations.get(column.relation)?;
+                format!("{}.{}", row.alias, quote_identifier(&row.columns.get(column.position)?.name))
             }
             ExprKind::Literal(None) => format!("NULL::{}", self.type_name(value)?),
             // The name in `nextval('s')` is a text in the tree, and a written `::text` would ask for a late lookup.

@@ -14,6 +14,7 @@ use super::relations::{ColumnRow, RelationKind, RelationRow, built_in, of_statem
 use super::types::is_array;
 use super::user_routines::PG_PROC;
 use super::values::NamedRow;
+use super::view_columns::ViewColumns;
 use super::{comments, constraints, enums, roles, row_types, sequences};
 use super::{databases, domains, extensions};
 use crate::actor::access_list;
@@ -46,7 +47,9 @@ pub(super) fn rows(catalog: &StatementCatalog, relation: &str) -> Option<Vec<Nam
         "pg_attribute" => {
             let composites = enums::composites(catalog);
             let objects = catalog.objects();
-            of_statement(catalog).iter().flat_map(|relation| attributes(relation, &composites, &objects)).collect()
+            let mut views = ViewColumns::new(catalog);
+            let relations = of_statement(catalog).into_iter().map(|relation| views.with_types(relation));
+            relations.flat_map(|relation| attributes(&relation, &composites, &objects)).collect()
         }
         "pg_collation" => collations::rows(catalog, &schemas(catalog)),
         "pg_attrdef" => {

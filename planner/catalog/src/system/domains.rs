@@ -35,6 +35,13 @@ pub(super) fn each<T>(catalog: &StatementCatalog, make: impl Fn(&SchemaObject, &
     catalog.objects().iter().flat_map(rows).collect()
 }
 
+/// The default of a domain, spelled like that of a column.
+pub(super) fn default_of(catalog: &StatementCatalog, value: &Column) -> Option<String> {
+    let text = value.default.as_deref()?;
+    let respelled = ExpressionDeparser::new(catalog, &value.name, &[], false).assigned(text, value);
+    Some(respelled.unwrap_or_else(|| text.to_owned()))
+}
+
 pub(super) fn types(catalog: &StatementCatalog) -> Vec<NamedRow> {
     let composites = composites(catalog);
     let objects = catalog.objects();
@@ -47,6 +54,7 @@ pub(super) fn types(catalog: &StatementCatalog) -> Vec<NamedRow> {
             ..0 => ("A", 751, 2401),
             _ => ("E", 3507, 3533),
         };
+        let default = default_of(catalog, value);
         let (category, output, send) = type_row(base).map_or(other, |row| (row.category, row.output, row.send));
         let array = array_row(catalog, object, schema, collation);
         vec![
@@ -73,8 +81,8 @@ pub(super) fn types(catalog: &StatementCatalog) -> Vec<NamedRow> {
                 ("typnotnull", value.not_null.into()),
                 ("typbasetype", value.domain_oid().unwrap_or(base).into()),
                 ("typtypmod", value.domain_oid().map_or(typmod, |_| -1).into()),
-                ("typdefaultbin", value.default.clone().into()),
-                ("typdefault", value.default.clone().into()),
+                ("typdefaultbin", default.clone().into()),
+                ("typdefault", default.into()),
             ],
         ]
     })

@@ -76,14 +76,18 @@ impl<'a> ExpressionDeparser<'a> {
         Some((self.respelled(text, &[])?, is_call))
     }
 
-    /// Dumps are made of these texts, so a text must be read back as the expression that it was printed from.
     pub(super) fn respelled(&self, text: &str, to: &[BoundField]) -> Option<String> {
+        self.respelled_over(text, to, std::slice::from_ref(&self.row))
+    }
+
+    /// Dumps are made of these texts, so a text must be read back as the expression that it was printed from.
+    fn respelled_over(&self, text: &str, to: &[BoundField], rows: &[SuppliedRelation]) -> Option<String> {
         let describe = |query: &BoundQuery, is_pretty| {
             ExprDeparser { query, is_pretty, is_searched: &|schema| self.catalog.searches(schema) }.describe()
         };
         // An older release has kept times as they were written, and each session reads them in its own way.
         let is_fixed = |query: &BoundQuery| time_constants(query).iter().all(|(_, time)| text.contains(time));
-        let query = self.bind(text, to).filter(is_fixed)?;
+        let query = self.bind_over(text, to, rows).filter(is_fixed)?;
         if relation_constants(&query)
             .iter()
             .any(|(place, _)| parse_expression(text).is_ok_and(|tree| is_cast_to_text(&tree, *place)))
@@ -91,7 +95,8 @@ impl<'a> ExpressionDeparser<'a> {
             return None;
         }
         let is_read_back = |shown: &String| {
-            shown == text || self.bind(shown, to).and_then(|again| describe(&again, false)).as_ref() == Some(shown)
+            shown == text
+                || self.bind_over(shown, to, rows).and_then(|again| describe(&again, false)).as_ref() == Some(shown)
         };
         let Some(shown) = describe(&query, false).filter(is_read_back) else {
             return self.with_schema_of_citext(&query).map(|text| format!("({text})"));
@@ -99,11 +104,11 @@ impl<'a> ExpressionDeparser<'a> {
         self.of_session(&query).or_else(|| if self.is_pretty { describe(&query, true) } else { Some(shown) })
     }
 
-    /// The condition of a trigger, which is shown as it was written unless citext needs its schema.
+    /// The condition of a trigger. One that cannot be respelled is shown as it was written.
     pub(super) fn trigger_condition(&self, text: &str) -> String {
         let rows = ["old", "new"].map(|name| SuppliedRelation { name: name.to_owned(), ..self.row.clone() });
-        let query = self.bind_over(text, &[], &rows);
-        query.and_then(|query| self.with_schema_of_citext(&query)).unwrap_or_else(|| text.to_owned())
+        let of_citext = || self.with_schema_of_citext(&self.bind_over(text, &[], &rows)?);
+        self.respelled_over(text, &[], &rows).or_else(of_citext).unwrap_or_else(|| text.to_owned())
     }
 
     /// `None` unless the expression calls citext, and the search path would not find that.

@@ -164,6 +164,11 @@ static FUNCTIONS: &[SystemFunction] = &[
         Ok(oid.and_then(|oid| super::databases::comment(&context.objects.catalog, oid)).into())
     }),
     strict("obj_description", &[Number, Text], 1, GivesText, |context, arguments| {
+        // A row type has the OID of its relation, but not its comment.
+        let is_relation = || context.objects.relation(arguments.oid(0)?).map(|relation| relation.has_row_type());
+        if arguments.text(1) == Some("pg_type") && is_relation() == Some(true) {
+            return Ok(CatalogValue::Null);
+        }
         let is_extension = arguments.oid(0) == Some(EXTENSION_OID);
         let own = || comments::text(&context.objects.catalog, arguments.oid(0)?, 0);
         Ok(is_extension.then_some(EXTENSION_ABOUT).or_else(own).into())

@@ -62,7 +62,11 @@ impl<'a> IndexDescription<'a> {
     /// `table` is the name of the table as it is to be shown.
     pub(super) fn definition(&self, table: &str) -> String {
         let key = self.constraint.key();
-        let shape = IndexShape { condition: None, ..self.shape.clone() };
+        let mut shape = IndexShape { condition: None, ..self.shape.clone() };
+        for part in shape.parts.iter_mut().filter(|part| self.names_default_class(part)) {
+            part.class = None;
+        }
+
         let mut text = shape.text(|part| self.value(part) + &self.collate_clause(part), str::to_owned);
         text.extend(key.is_some_and(|key| key.nulls_equal).then_some(" NULLS NOT DISTINCT"));
         text.extend(self.condition().map(|condition| format!(" WHERE {condition}")));
@@ -110,6 +114,13 @@ impl<'a> IndexDescription<'a> {
             ("indclass", CatalogValue::Numbers(parts.iter().zip(&types).map(class).map(i64::from).collect())),
             ("indoption", CatalogValue::Numbers(parts.iter().map(option).collect())),
         ]
+    }
+
+    fn names_default_class(&self, part: &IndexPart) -> bool {
+        let Some(name) = part.class.as_deref() else { return false };
+        let Some(value_type) = self.spelling.type_of(&part.value) else { return false };
+        let class = |name: Option<&str>| operator_class(&self.shape.method, name, class_type(&value_type));
+        class(None) != 0 && class(None) == class(Some(name))
     }
 
     fn condition(&self) -> Option<String> {

@@ -20,6 +20,7 @@ use super::enums::user_type;
 use super::relations::{ColumnRow, RelationRow, built_in, of_statement, schemas};
 use super::types::{is_array, is_citext, type_name, type_row};
 use super::values::{CatalogValue, NamedRow, yes_or_no};
+use super::view_columns::ViewColumns;
 use super::views::{updatable_columns, view_query};
 use super::{cached, constraints, roles, sequences};
 use crate::statement_catalog::{PUBLIC, StatementCatalog};
@@ -51,14 +52,18 @@ pub(super) fn rows(catalog: &StatementCatalog, view: &str) -> Option<Vec<NamedRo
         }
         "tables" => all().filter(RelationRow::has_rows).map(|relation| table(catalog, &relation)).collect(),
         "views" => all().filter(RelationRow::is_view).map(|relation| self::view(catalog, &relation)).collect(),
-        "columns" => all()
-            .filter(RelationRow::has_rows)
-            .flat_map(|relation| columns(catalog, &with_visible_columns(catalog, relation.respelled(catalog))))
-            .collect(),
+        "columns" => {
+            let mut views = ViewColumns::new(catalog);
+            let described = all().filter(RelationRow::has_rows).map(|row| views.with_types(row).respelled(catalog));
+            described.flat_map(|relation| columns(catalog, &with_visible_columns(catalog, relation))).collect()
+        }
         "domains" => {
             let all_domains = catalog.domains();
             domains::each(catalog, |object, domain, _| {
-                let default = [("domain_default", domain.value.default.clone().into()), ("dtd_identifier", "1".into())];
+                let default = [
+                    ("domain_default", domains::default_of(catalog, &domain.value).into()),
+                    ("dtd_identifier", "1".into()),
+                ];
                 let of_type = described(
                     catalog,
                     &ColumnRow::of_value(&domain.value, None),

@@ -421,7 +421,7 @@ impl ColumnRow {
         }
     }
 
-    fn of_view(view: &View) -> impl Iterator<Item = Self> {
+    pub(super) fn of_view(view: &View) -> impl Iterator<Item = Self> {
         let column = |((name, sql_type), number): ((&String, &SqlType), u16)| Self {
             id: ColumnId(number),
             typmod: sql_type.typmod(),

@@ -282,6 +282,7 @@ fn standard_trigger(catalog: &StatementCatalog, trigger: &Trigger, event: Trigge
     let so_far = catalog
         .triggers()
         .filter(|(_, other)| kind(other) == kind(trigger) && other.fires_on(event) && other.name <= trigger.name);
+    let condition = |text: &str| ExpressionDeparser::of_table(catalog, &table, false).trigger_condition(text);
     Some(vec![
         ("trigger_catalog", catalog.database.as_str().into()),
         ("trigger_schema", table.namespace.as_str().into()),
@@ -291,7 +292,7 @@ fn standard_trigger(catalog: &StatementCatalog, trigger: &Trigger, event: Trigge
         ("event_object_schema", table.namespace.as_str().into()),
         ("event_object_table", table.name.as_str().into()),
         ("action_order", (so_far.count() as i64).into()),
-        ("action_condition", trigger.condition.clone().into()),
+        ("action_condition", trigger.condition.as_deref().map(condition).into()),
         ("action_statement", action(catalog, trigger).into()),
         ("action_orientation", trigger.level().into()),
         ("action_timing", trigger.timing().into()),

@@ -4,6 +4,7 @@ use std::collections::{BTreeSet, HashMap};
 
 use meridian_planner_base::supervision::uninterrupted;
 use meridian_planner_binder::sources::{SourceColumn, read_columns, shown_columns};
+use meridian_planner_binder::tree::BoundQuery;
 use meridian_planner_logical::names::described_query;
 use meridian_planner_syntax::trees::parse_query_text;
 use meridian_proto::object::{ObjectKind, SchemaObject};
@@ -40,7 +41,8 @@ pub(super) fn of_all_views(catalog: &StatementCatalog) -> HashMap<u32, ViewSourc
     objects.iter().filter_map(|object| Some((relation_of(object), sources_of(catalog, object, &index)?))).collect()
 }
 
-fn sources_of(catalog: &StatementCatalog, object: &SchemaObject, index: &RelationIndex<'_>) -> Option<ViewSources> {
+/// `None` for an object that is no view, and for a continuous aggregate.
+pub(super) fn bound_query(catalog: &StatementCatalog, object: &SchemaObject) -> Option<BoundQuery> {
     let ObjectKind::View(view) = &object.kind else { return None };
     if view.continuous.is_some() {
         return None;
@@ -48,8 +50,11 @@ fn sources_of(catalog: &StatementCatalog, object: &SchemaObject, index: &Relatio
 
     let written = parse_query_text(&view.query).ok()?;
     let relations = catalog.within_view(object).unchecked();
-    let query = uninterrupted(|| described_query(&relations, &written))?;
+    uninterrupted(|| described_query(&relations, &written))
+}
 
+fn sources_of(catalog: &StatementCatalog, object: &SchemaObject, index: &RelationIndex<'_>) -> Option<ViewSources> {
+    let query = bound_query(catalog, object)?;
     let shown = shown_columns(&query).into_iter().map(|column| address_of(column?, index)).collect();
     let read = read_columns(&query).into_iter().filter_map(|column| address_of(column, index)).collect();
     Some(ViewSources { shown, read })
