@@ -6,6 +6,7 @@ mod schema;
 mod numerics;
 mod values;
 mod json;
+mod int96;
 mod reader;
 mod writer;
 

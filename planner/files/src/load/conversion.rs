@@ -38,6 +38,8 @@ pub(super) struct ColumnConversion {
     pub epoch: Option<EpochUnit>,
     /// Whether the values get back the spaces that the reader has taken from them.
     pub keeps_spaces: bool,
+    /// Whether times without a zone are in UTC, whatever the zone of the load.
+    pub is_utc: bool,
     /// Whether it has local times, and the zone's clocks change between them.
     pub spans_clock_change: bool,
     pub earlier_rows: Vec<EarlierRows>,
@@ -80,6 +82,13 @@ impl ColumnConversion {
                 self.write_instant(value.trim_ascii(), options, out)?;
                 if !is_midnight(&out[start..], options) {
                     return Err(format!("a date would lose the time of {}", show_value(value)));
+                }
+            }
+            SqlType::Timestamptz if self.is_utc => {
+                let start = out.len();
+                self.write_instant(value.trim_ascii(), options, out)?;
+                if !has_zone(&out[start..]) && out[start..].iter().any(u8::is_ascii_digit) {
+                    out.extend_from_slice(b" UTC");
                 }
             }
             SqlType::Timestamp | SqlType::Timestamptz => self.write_instant(value.trim_ascii(), options, out)?,

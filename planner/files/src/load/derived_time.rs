@@ -12,12 +12,14 @@ use super::profile::{ValueClass, widen};
 use super::rows::FileCopy;
 use super::target::TargetColumn;
 use super::time_parts::{DerivedTime, TimePart, TimeParts, parse_span_us};
-use super::time_text::{parse_clock_us, parse_period_us};
+use super::time_recipe::TimeRecipe;
+use super::time_text::{parse_clock_us, parse_period_us, parse_whole};
 use super::wide_tables::LabelKind;
 
 const YEAR: &[&str] = &["year", "yr", "yyyy", "yy", "jahr", "año", "ano", "anno", "année", "annee"];
 const QUARTER: &[&str] = &["quarter", "qtr", "quartal", "trimestre"];
 const MONTH: &[&str] = &["month", "mo", "mon", "mm", "monat", "mes", "mois"];
+const WEEK: &[&str] = &["week", "wk", "isoweek", "weekofyear", "woche", "semana", "semaine"];
 const DAY: &[&str] = &["day", "dy", "dd", "da", "dom", "dayofmonth", "dateofmonth", "date", "dia", "día", "jour"];
 const DAY_OF_YEAR: &[&str] = &["doy", "dayofyear", "jday", "yday", "julianday"];
 const HOUR: &[&str] = &["hour", "hr", "hh", "hourofday", "hourending", "stunde", "hora", "heure"];
@@ -27,9 +29,6 @@ const CLOCK: &[&str] = &["time", "clock", "timeofday", "hhmm", "hhmmss", "hrmn",
 /// Loggers also name a clock after its zone.
 const ZONES: &[&str] = &["utc", "gmt", "lst", "est", "cst", "mst", "pst", "cet"];
 const PERIOD: &[&str] = &["date", "time", "period", "timeperiod", "month", "yearmonth", "yyyymm", "quarter", "week"];
-
-/// The parts of a time, with the names of their columns in the table.
-pub(super) type TimeRecipe = Vec<(TimePart, String)>;
 
 /// A column as a possible part of a time.
 struct PartColumn<'a> {
@@ -76,10 +75,6 @@ pub(super) fn find_label_time(copy: &FileCopy) -> Option<(TimePart, String)> {
     };
     let column = copy.file.columns.iter().position(|column| column.position == wide.label_position())?;
     Some((part, copy.conversions[column].target.name.clone()))
-}
-
-pub(super) fn has_clock(recipe: &TimeRecipe) -> bool {
-    recipe.iter().any(|(part, _)| *part >= TimePart::Span)
 }
 
 /// Computes the time of every row. `is_guess` also rejects numbers that only might be clocks.
@@ -180,12 +175,18 @@ fn find_day(columns: &[PartColumn], options: &LoadOptions) -> Option<TimeRecipe>
     let is_named =
         |column: &&PartColumn| PERIOD.contains(&column.stem.as_str()) || YEAR.contains(&column.stem.as_str());
     let may_be_period = |column: &&PartColumn| is_named(column) || column.lacks_label;
-    let period = columns.iter().filter(may_be_period).find(|column| parse_period_us(column.example).is_some());
+    let periods = || columns.iter().filter(|column| parse_period_us(column.example).is_some() && !is_season(column));
+    // `2016-W05` and `2016-Q2` need no label, unlike `2010/11`, which may be a season.
+    let is_evident = |column: &&PartColumn| !has_month && column.example.contains(['W', 'Q']);
+    let period = periods().find(may_be_period).or_else(|| periods().find(is_evident));
     match period {
         Some(period) if !has_day => Some(only(TimePart::Period, period)),
         _ if has_month => Some(parts),
         _ if has_year => {
-            add_part(&mut parts, TimePart::Quarter, QUARTER, columns);
+            let has_week =
+                columns.iter().any(|column| WEEK.contains(&column.stem.as_str()) && column.example.is_empty());
+            let (part, labels) = if has_week { (TimePart::Week, WEEK) } else { (TimePart::Quarter, QUARTER) };
+            add_part(&mut parts, part, labels, columns);
             Some(parts)
         }
         // Numbers like 2016 and 195803, and the values of Parquet, have no example.
@@ -200,6 +201,13 @@ fn find_day(columns: &[PartColumn], options: &LoadOptions) -> Option<TimeRecipe>
             if may_be_day { None } else { Some(only(TimePart::Period, period)) }
         }
     }
+}
+
+/// Whether a column of years has values like `2001/02`, which end with the next year and not with a month.
+fn is_season(column: &PartColumn) -> bool {
+    let Some((first, second)) = column.example.split_once(['/', '-']) else { return false };
+    let next_year = parse_whole(first).map(|year| (year + 1) % 100);
+    YEAR.contains(&column.stem.as_str()) && next_year == parse_whole(second)
 }
 
 /// The readings of the columns that may have the time of day.
@@ -246,9 +254,20 @@ fn find_clocks(columns: &[PartColumn], day: &TimeRecipe) -> Vec<TimeRecipe> {
 /// Adds the first unused column that has one of these labels. Returns whether there is one.
 fn add_part(parts: &mut TimeRecipe, part: TimePart, labels: &[&str], columns: &[PartColumn]) -> bool {
     let is_unused = |column: &&PartColumn| parts.iter().all(|(_, name)| name != column.name);
-    let Some(column) = columns.iter().filter(is_unused).find(|column| labels.contains(&column.stem.as_str())) else {
-        return false;
+    let fits = |column: &&PartColumn| {
+        labels.contains(&column.stem.as_str()) && !(part == TimePart::Minute && is_measurement(column, columns))
     };
+    let Some(column) = columns.iter().filter(is_unused).find(fits) else { return false };
     parts.push((part, column.name.to_owned()));
     true
+}
+
+/// `min` is a minimum beside `max`, and `mm` is millimetres except beside `hh`.
+fn is_measurement(column: &PartColumn, columns: &[PartColumn]) -> bool {
+    let has = |stem: &str| columns.iter().any(|other| other.stem == stem);
+    match column.stem.as_str() {
+        "min" => has("max"),
+        "mm" => !has("hh"),
+        _ => false,
+    }
 }

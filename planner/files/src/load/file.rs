@@ -16,7 +16,7 @@ use super::parquet_records::for_records;
 use super::profile::{ColumnProfile, ValueClass, ValueSpelling};
 use super::profile_threads::profile_rows;
 use super::record::{CellKind, TextRecord};
-use super::row_batch::{RowBatch, RowSpan};
+use super::totals::SummaryRows;
 use crate::parquet::{MemoryBudget, ParquetFile};
 use crate::path_keys::PathKey;
 
@@ -30,8 +30,7 @@ pub struct LoadFile {
     /// `None` for Parquet.
     pub(super) layout: Option<TextLayout>,
     pub(super) columns: Vec<FileColumn>,
-    /// The line and the first word of a last row that looks like the totals of the others.
-    totals: Option<(u64, Vec<u8>)>,
+    summary_rows: SummaryRows,
     /// The number of fields in each row, if COPY's CSV format gives the same cells.
     pub(super) standard_width: Option<usize>,
     budget: MemoryBudget,
@@ -72,8 +71,9 @@ impl LoadFile {
         budget: MemoryBudget,
         batches_max: usize,
     ) -> Result<Self, SqlError> {
+        let summary_rows = SummaryRows::default();
         let mut file =
-            Self { input, row_count: 0, layout: None, columns: Vec::new(), totals: None, standard_width: None, budget };
+            Self { input, row_count: 0, layout: None, columns: Vec::new(), summary_rows, standard_width: None, budget };
         match file.open_parquet()? {
             Some(parquet) => file.read_parquet(parquet, options)?,
             None => file.read_text(options, batches_max).map_err(|error| file.input.unreadable(&error))?,
@@ -123,10 +123,11 @@ impl LoadFile {
         self.columns.iter().any(|column| column.profile.is_ambiguous())
     }
 
-    /// Rejects a last row of totals, which would double every sum. A word that begins other rows too is a category.
+    /// Rejects totals at the end of the file. A word that begins other rows too is a category.
     pub(super) fn check_no_totals(&self, options: &LoadOptions) -> Result<(), SqlError> {
-        let (Some((line, word)), Some(layout)) = (&self.totals, &self.layout) else { return Ok(()) };
-        if options.allows(AllowedLoss::Totals) || layout.dialect().is_none() || self.row_count == 1 {
+        let SummaryRows { first, has_totals, follows_data, count, .. } = &self.summary_rows;
+        let (Some((line, word)), Some(layout)) = (first, &self.layout) else { return Ok(()) };
+        if !has_totals || !follows_data || options.allows(AllowedLoss::Totals) || layout.dialect().is_none() {
             return Ok(());
         }
         if layout.repeats_word(&self.input, options, word, *line).map_err(|error| self.input.unreadable(&error))? {
@@ -135,7 +136,7 @@ impl LoadFile {
         Err(bad_file(format!(
             "{}: this row looks like totals: use --skip-footer {} to leave it out, or {} to load it",
             self.place(*line),
-            layout.footer_rows + 1,
+            layout.footer_rows + count,
             AllowedLoss::Totals.flag()
         )))
     }
@@ -198,11 +199,11 @@ impl LoadFile {
     ) -> std::io::Result<()> {
         self.row_count = 0;
         self.columns.clear();
+        self.summary_rows = SummaryRows::default();
         let (summary, mut profiles) = profile_rows(options, |profile| {
             layout.for_batches(&self.input, options, |batch| {
                 self.row_count += batch.rows.len() as u64;
-                self.totals =
-                    batch.rows.last().and_then(|row| Some((row.line, find_totals_word(&batch, row)?.to_vec())));
+                self.summary_rows.add(&batch);
                 profile(batch);
                 batches_left -= 1;
                 batches_left > 0
@@ -256,13 +257,15 @@ impl LoadFile {
                 || column.given_type(options).is_some_and(is_instant);
             if is_instant(&own.sql_type) {
                 read.push((position, SqlType::Timestamptz));
-            } else if may_have_times && may_spell_times(&own.sql_type)
-                || own.has_nanoseconds && own.sql_type.innermost().arrow().is_temporal()
-            {
+            } else if may_have_times && may_spell_times(&own.sql_type) || own.has_nanoseconds {
                 read.push((position, own.sql_type.clone()));
             }
             self.columns.push(column);
         }
+        for position in file.find_finer_int96()? {
+            self.columns[position].profile.add_spelling(ValueSpelling::Int96Nanoseconds, true);
+        }
+
         let (times, others): (Vec<_>, Vec<_>) = (0..read.len()).partition(|index| is_instant(&read[*index].1));
         let spelled: Vec<_> = others.into_iter().filter(|index| may_spell_times(&read[*index].1)).collect();
         let types: Vec<_> = spelled.iter().map(|index| read[*index].clone()).collect();
@@ -369,12 +372,4 @@ pub(super) fn is_instant(sql_type: &SqlType) -> bool {
 /// Whether Parquet's values of this type can be epoch times or written dates.
 pub(super) fn may_spell_times(sql_type: &SqlType) -> bool {
     matches!(sql_type, SqlType::Int4 | SqlType::Int8 | SqlType::Float8 | SqlType::Numeric(_) | SqlType::Text)
-}
-
-/// The first value of a row, if it is a word like `Total:`.
-fn find_totals_word<'a>(batch: &'a RowBatch, row: &RowSpan) -> Option<&'a [u8]> {
-    const WORDS: [&str; 8] = ["total", "totals", "grand total", "sum", "summe", "gesamt", "totale", "totaal"];
-    let first = batch.cells[row.cells.clone()].iter().map(|cell| batch.value(*cell)).find(|value| !value.is_empty())?;
-    let bare = first.strip_suffix(b":").unwrap_or(first);
-    WORDS.iter().any(|word| word.as_bytes().eq_ignore_ascii_case(bare)).then_some(first)
 }

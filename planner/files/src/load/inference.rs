@@ -10,7 +10,7 @@ use meridian_proto::time::US_PER_DAY;
 use super::conversion::ColumnConversion;
 use super::dates::{DATE_ORDERS, LIKELY_SPREADSHEET_DAYS};
 use super::file::{FileColumn, LoadFile, is_instant, may_spell_times};
-use super::labels::{is_id_label, is_time_label, order_of, unit_of};
+use super::labels::{is_id_label, is_time_label, names_utc, order_of, unit_of};
 use super::numbers::NumberKind;
 use super::options::{AllowedLoss, EpochUnit, LoadOptions, show_value};
 use super::profile::{DECIMAL_MARKS, ExampleValue, PossibleReadings, ValueClass, ValueSpelling};
@@ -120,7 +120,8 @@ impl ColumnInference<'_> {
             }
         }
         let key = self.column.key.clone();
-        let is_plain = key.is_none() && self.is_plain(&target.sql_type, mark);
+        let is_utc = target.sql_type == SqlType::Timestamptz && !is_verbatim && self.has_utc_beside_local_times();
+        let is_plain = key.is_none() && !is_utc && self.is_plain(&target.sql_type, mark);
         let conversion = ColumnConversion {
             position: *position,
             key,
@@ -130,7 +131,9 @@ impl ColumnInference<'_> {
             order,
             epoch,
             keeps_spaces: false,
+            is_utc,
             spans_clock_change: target.sql_type == SqlType::Timestamptz
+                && !is_utc
                 && self.has_local_clocks(epoch)
                 && self.spans_clock_change(),
             earlier_rows: Vec::new(),
@@ -169,7 +172,11 @@ impl ColumnInference<'_> {
             Some(unit) => (unit == EpochUnit::SpreadsheetDays, unit != EpochUnit::SpreadsheetDays),
             None => (self.has_compact_times(), false),
         };
-        let zone = format!("times without a zone are in {} (--timezone)", self.options.format.time_zone.name());
+        let zone = if conversion.is_utc {
+            "times without a zone are in UTC, as the label says".to_owned()
+        } else {
+            format!("times without a zone are in {} (--timezone)", self.options.format.time_zone.name())
+        };
         let is_time = sql_type.innermost().arrow().is_temporal();
         let other_mark =
             if conversion.mark == b'.' { ValueSpelling::GroupedByComma } else { ValueSpelling::GroupedByPoint };
@@ -206,6 +213,17 @@ impl ColumnInference<'_> {
             let effect = if is_kept { "stays text (--null)" } else { "means NULL" };
             self.note(&format!("{} {effect}", show_value(marker)));
         }
+    }
+
+    /// Whether the column's label says UTC, and `--timezone` is meant for another column.
+    fn has_utc_beside_local_times(&self) -> bool {
+        let is_local = |other: &FileColumn| {
+            let has = |spelling| other.profile.has_spelling(spelling);
+            has(ValueSpelling::NoZone) && has(ValueSpelling::Clock) && !names_utc(&other.label)
+        };
+        names_utc(&self.column.label)
+            && !self.options.format.time_zone.rules().is_utc()
+            && self.file.columns.iter().any(is_local)
     }
 
     fn has_local_clocks(&self, epoch: Option<EpochUnit>) -> bool {

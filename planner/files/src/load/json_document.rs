@@ -26,6 +26,13 @@ struct Candidate<'a> {
 
 /// The path of the rows in a file's only object; `None` if that object is a row itself.
 pub(super) fn pick_rows(document: &JsonObject) -> io::Result<Option<String>> {
+    // pandas has further arrays beside its rows, which describe them.
+    let is_split = column_names(document).is_some() && document.get("index").is_some_and(Value::is_array);
+    let is_described = is_split || find_value(document, "schema.fields").is_some();
+    if is_described && document.get("data").is_some_and(Value::is_array) {
+        return Ok(Some("data".to_owned()));
+    }
+
     let mut candidates = Vec::new();
     add_candidates(document, ROOT, &mut candidates);
     let reason = match candidates.as_slice() {

@@ -22,13 +22,16 @@ const DURATION_WORDS: [&str; 14] = [
     "travel",
     "wait",
 ];
+/// Words that make a day the period of an amount, as in `bytes_per_day`.
+const AMOUNT_WORDS: [&str; 6] = ["amount", "bytes", "count", "per", "size", "volume"];
 const ID_WORDS: [&str; 8] = ["id", "code", "key", "no", "nr", "sku", "zip", "zipcode"];
 
 /// Whether the numbers of a column are points in time.
 pub(super) fn is_time_label(label: &str) -> bool {
     let words = words_of(label);
     let has = |known: &[&str]| words.iter().any(|word| known.contains(&word.as_str()));
-    if has(&DURATION_WORDS) && !has(&["timestamp", "datetime", "date", "epoch", "unix", "ts", "at", "start", "end"]) {
+    let is_measured = has(&DURATION_WORDS) || has(&AMOUNT_WORDS) && has(&["day"]);
+    if is_measured && !has(&["timestamp", "datetime", "date", "epoch", "unix", "ts", "at", "start", "end"]) {
         return false;
     }
     has(&TIME_WORDS)
@@ -41,6 +44,13 @@ pub(super) fn is_id_label(label: &str) -> bool {
     let words = words_of(label);
     // `NO` alone is nitric oxide.
     words != ["no"] && words.last().is_some_and(|last| ID_WORDS.contains(&last.as_str()))
+}
+
+/// Whether a label says that its times are in UTC, as `TimeUTC` does, and `Time (GMT+2)` does not.
+pub(super) fn names_utc(label: &str) -> bool {
+    let is_utc = |word: &String| word.starts_with("utc") || word.ends_with("utc") || word.starts_with("gmt");
+    let has_offset = label.as_bytes().windows(2).any(|pair| matches!(pair, [b'+' | b'-', b'0'..=b'9']));
+    words_of(label).iter().any(is_utc) && !has_offset
 }
 
 /// The unit at the end of a label such as `time_ms`.

@@ -1,6 +1,6 @@
 //! Finds the delimiter and the header of a text file from its first rows, and reads the rows below.
 
-use std::collections::VecDeque;
+use std::collections::{HashSet, VecDeque};
 use std::io::{self, BufRead};
 
 use encoding_rs::Encoding;
@@ -26,6 +26,8 @@ const DELIMITERS: [u8; 4] = *b",|;\t";
 const TITLE_LINES_MAX: usize = 20;
 /// Lines of remarks below a table. More text is likelier a table of its own.
 const REMARK_ROWS_MAX: usize = 50;
+/// Fewest rows of words that count as a table, with its header. Two sentences may well have one comma each.
+const TABLE_ROWS_MIN: usize = 3;
 const SAMPLE_ROWS_MAX: usize = 1000;
 const SAMPLE_BYTES_MAX: usize = 4 << 20;
 
@@ -40,6 +42,8 @@ pub(super) struct TextLayout {
     pub has_header: bool,
     /// Whether the header has spaces around its names.
     pub has_padded_header: bool,
+    /// Whether a row of units follows the header.
+    has_units: bool,
     /// Rows below the table.
     pub footer_rows: usize,
     /// Whether the fields that a row lacks at its end are NULL.
@@ -124,6 +128,7 @@ impl TextLayout {
             skipped_lines,
             has_header: true,
             has_padded_header: false,
+            has_units: false,
             footer_rows: 0,
             has_short_rows: false,
             names: Vec::new(),
@@ -177,14 +182,20 @@ impl TextLayout {
             misfit.or(error).map_or(Ok(()), Err)?;
         }
 
+        let header_above = if has_header { find_header_above_units(top, &rows, options) } else { None };
+        let top = header_above.unwrap_or(top);
         let name =
             |value: &[u8]| if has_header { String::from_utf8_lossy(value).trim().to_owned() } else { String::new() };
         // COPY quotes no header, not even with FORCE_QUOTE.
         let has_quoted_nulls = has_header && is_all_quoted(top) && !dialect.keeps_blank_rows;
-        let names: Vec<String> = top.values().map(name).collect();
+        let mut names: Vec<String> = top.values().map(name).collect();
+        if has_header && has_row_names(top, &rows) {
+            names.insert(0, String::new());
+        }
         Ok(Self {
             has_header,
             has_padded_header: has_header && top.cells.iter().any(|(_, kind)| *kind == CellKind::Trimmed),
+            has_units: header_above.is_some(),
             footer_rows: options.footer_rows,
             has_short_rows: options.allows(AllowedLoss::ShortRows),
             wide: if options.unpivots { Some(WideColumns::find(&names)?) } else { None },
@@ -272,25 +283,29 @@ impl TextLayout {
     }
 
     /// The number of rows from the first that does not fit on, if they are only remarks: a blank line or `#` sets them
-    /// apart from rows with numbers or times, and they have neither.
+    /// apart from rows with numbers or times, and they have neither. Many rows of the same several fields are a table.
     pub(super) fn count_remarks(&self, input: &InputFile, options: &LoadOptions) -> io::Result<Option<usize>> {
         let TextFormat::Delimited(dialect) = self.format else { return Ok(None) };
         let mut reader = self.open_rows(input.text(self.encoding)?, dialect, options)?;
         let mut record = TextRecord::default();
         let mut last_row = TextRecord::default();
-        let mut count = 0;
+        let mut widths = Vec::new();
         while reader.read(&mut record)? {
-            if count == 0 && self.check_width(&record).is_ok() {
+            if widths.is_empty() && self.check_width(&record).is_ok() {
                 std::mem::swap(&mut last_row, &mut record);
                 continue;
             }
-            let is_apart = count > 0 || reader.follows_blank || record.bytes.starts_with(b"#");
-            if !is_apart || record.values().any(is_typed) || count == REMARK_ROWS_MAX {
+            let is_comment = record.bytes.starts_with(b"#");
+            let is_apart = !widths.is_empty() || reader.follows_blank || is_comment;
+            if !is_apart || record.values().any(is_typed) || widths.len() == REMARK_ROWS_MAX {
                 return Ok(None);
             }
-            count += 1;
+            widths.push(if is_comment { 1 } else { record.used_width() });
         }
-        Ok((count > 0 && last_row.values().any(is_typed)).then_some(count))
+
+        let has_table = widths.chunk_by(|a, b| a == b).any(|equal| equal[0] > 1 && equal.len() >= TABLE_ROWS_MIN);
+        let are_remarks = !widths.is_empty() && !has_table && last_row.values().any(is_typed);
+        Ok(are_remarks.then_some(widths.len()))
     }
 
     fn for_delimited_rows(
@@ -389,7 +404,7 @@ impl TextLayout {
     /// A reader at the first row of data.
     fn open_rows(&self, text: TextReader, dialect: CsvDialect, options: &LoadOptions) -> io::Result<DelimitedReader> {
         let mut reader = DelimitedReader::open(text, dialect, self.skipped_lines)?;
-        let mut skipped = options.rows_after_header.saturating_add(self.has_header.into());
+        let mut skipped = options.rows_after_header.max(self.has_units.into()).saturating_add(self.has_header.into());
         while skipped > 0 && reader.read(&mut TextRecord::default())? {
             skipped -= 1;
         }
@@ -502,6 +517,37 @@ fn has_copy_escapes(mut text: TextReader) -> io::Result<bool> {
         ));
     }
     Ok(has_null)
+}
+
+/// The true header, if `top` has its units. Buoys write both as comments of one width, and only the units repeat.
+fn find_header_above_units<'a>(
+    top: &TextRecord,
+    rows: &'a [TextRecord],
+    options: &LoadOptions,
+) -> Option<&'a TextRecord> {
+    let above = rows.iter().find(|row| row.line + 1 == top.line)?;
+    let are_comments = above.bytes.starts_with(b"#") && top.bytes.starts_with(b"#");
+    let is_distinct = |row: &TextRecord| row.values().collect::<HashSet<_>>().len() == row.cells.len();
+    // A table of version 0.3.0 has the units for names.
+    let last = sql_name(&String::from_utf8_lossy(above.values().last()?));
+    let fits_table = options.table_columns.is_empty() || options.table_columns.iter().any(|(name, _)| *name == last);
+
+    let is_header = are_comments && above.cells.len() == top.cells.len() && is_distinct(above) && !is_distinct(top);
+    (is_header && fits_table).then_some(above)
+}
+
+/// Whether each row begins with a name of its own, for which the header has no field. R writes and quotes such names.
+fn has_row_names(header: &TextRecord, rows: &[TextRecord]) -> bool {
+    let below: Vec<_> = rows.iter().filter(|row| row.line > header.line).collect();
+    let width = header.cells.len() + 1;
+    let is_named = |row: &&TextRecord| {
+        row.cells.len() == width && row.bytes.starts_with(b"\"") && DateShape::of(row.cell(0).0).is_none()
+    };
+    let names: HashSet<_> = below.iter().map(|row| row.cell(0).0).collect();
+    is_all_quoted(header)
+        && below.iter().all(is_named)
+        && names.len() == below.len()
+        && below.iter().any(|row| row.used_width() == width)
 }
 
 fn is_all_quoted(row: &TextRecord) -> bool {

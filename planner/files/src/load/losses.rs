@@ -43,9 +43,11 @@ struct ColumnCheck<'a> {
 pub(super) fn check_losses(copy: &FileCopy, options: &LoadOptions) -> Result<(), SqlError> {
     let mut checks = Vec::new();
     for (column, conversion) in copy.file.columns.iter().zip(&copy.conversions) {
+        if !options.allows(AllowedLoss::Rounding) {
+            check_stored_nanos(copy, column)?;
+        }
         let limits = [find_digit_limit(column, conversion), find_zone_limit(column, conversion)];
         for limit in limits.into_iter().flatten().filter(|limit| !options.allows(limit.loss())) {
-            check_stored_nanos(copy, column)?;
             checks.push(ColumnCheck { target: &conversion.target, limit, exact: keep_digits(column, conversion) });
         }
     }
@@ -102,7 +104,10 @@ fn find_zone_limit(column: &FileColumn, conversion: &ColumnConversion) -> Option
 
 /// Only Parquet's plain timestamps can be read with their nanoseconds, so the others have no line.
 fn check_stored_nanos(copy: &FileCopy, column: &FileColumn) -> Result<(), SqlError> {
-    if is_timestamp(column) || !column.profile.has_spelling(ValueSpelling::StoredNanoseconds) {
+    let has = |spelling| column.profile.has_spelling(spelling);
+    let is_unreadable =
+        has(ValueSpelling::Int96Nanoseconds) || has(ValueSpelling::StoredNanoseconds) && !is_timestamp(column);
+    if !is_unreadable {
         return Ok(());
     }
     Err(bad_file(format!(

@@ -54,6 +54,8 @@ pub(super) enum ValueSpelling {
     Nanoseconds,
     /// A time of Parquet that is no whole number of microseconds.
     StoredNanoseconds,
+    /// Such a time of the type INT96, whose nanoseconds cannot be read.
+    Int96Nanoseconds,
     ShortYear,
     /// A number that is no time like 20240131.
     NotCompact,

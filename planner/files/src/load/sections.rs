@@ -148,7 +148,8 @@ impl SectionReader {
         let has_only_labels = || self.row.values().all(|value| !is_missing(value) && !is_typed(value));
         if self.reader.follows_blank && !self.typed_names.is_empty() && has_only_labels() {
             let flags = format!(
-                "use --skip {} if they are a title, --header yes if it is data, or pipe each table to a load of its own",
+                "use --skip {} if they are a title, --header yes if it is data, --skip-footer to leave it out, or pipe \
+                 each table to a load of its own",
                 self.row.line - 1
             );
             let reason = format!("another table begins here, with other columns than the lines above: {flags}");

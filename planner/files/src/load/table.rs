@@ -9,7 +9,7 @@ use meridian_proto::modifier::cut_name;
 use meridian_proto::time::US_PER_DAY;
 
 use super::conversion::ColumnConversion;
-use super::derived_time::{TimeRecipe, find_label_time, has_clock, suggest_recipes, try_recipe};
+use super::derived_time::{find_label_time, suggest_recipes, try_recipe};
 use super::file::{FileColumn, LoadFile, is_instant};
 use super::inference::{ColumnInference, ReadingEvidence};
 use super::json_document::WHOLE_HINT;
@@ -23,6 +23,7 @@ use super::profile::{ValueSpelling, widen};
 use super::rows::FileCopy;
 use super::target::TargetColumn;
 use super::time_parts::TimePart;
+use super::time_recipe::{TimeRecipe, has_clock, parse_comment, to_comment};
 
 /// The default first. Decades of daily values would otherwise make thousands of tiny chunks.
 const CHUNK_DAYS: [i64; 5] = [7, 30, 365, 3650, 36_500];
@@ -124,6 +125,21 @@ impl TablePlan {
         format!("CREATE TABLE {table} (\n{}\n){};", columns.join(",\n"), options.unwrap_or_default())
     }
 
+    /// The statements that follow [`Self::create_table`].
+    #[must_use]
+    pub fn comment_statements(&self, table: &str) -> Vec<String> {
+        let statement = |column: &TargetColumn| {
+            format!("COMMENT ON COLUMN {table}.{} IS '{}';", quoted(&column.name), column.comment.replace('\'', "''"))
+        };
+        self.columns.iter().filter(|column| !column.comment.is_empty()).map(statement).collect()
+    }
+
+    /// All statements that make a new table.
+    #[must_use]
+    pub fn create_script(&self, table: &str) -> String {
+        [vec![self.create_table(table)], self.comment_statements(table)].concat().join("\n")
+    }
+
     fn partition(&mut self, options: &LoadOptions) -> Result<(), SqlError> {
         let mut layouts = self.copies.iter().filter_map(|copy| copy.file.layout.as_ref());
         if layouts.any(|layout| layout.has_times_as_labels()) {
@@ -177,7 +193,8 @@ impl TablePlan {
         let mut failure = None;
         for recipe in recipes {
             let sql_type = if has_clock(&recipe) { SqlType::Timestamptz } else { SqlType::Date };
-            let target = TargetColumn { is_not_null: true, ..TargetColumn::new(name, sql_type) };
+            let comment = to_comment(&recipe);
+            let target = TargetColumn { is_not_null: true, comment, ..TargetColumn::new(name, sql_type) };
             match self.apply_recipe(&recipe, &target, true, options) {
                 Ok(()) => {
                     self.columns.push(target);
@@ -199,7 +216,8 @@ impl TablePlan {
         };
         let is_added = |column: &&TargetColumn| ADDED_NAMES.contains(&column.name.as_str());
         let Some(target) = self.columns.iter().filter(is_added).find(is_required).cloned() else { return Ok(()) };
-        let mut recipes = suggest_recipes(first, options);
+        let mut recipes =
+            parse_comment(&target.comment).map_or_else(|| suggest_recipes(first, options), |kept| vec![kept]);
         recipes.retain(|recipe| has_clock(recipe) == (target.sql_type != SqlType::Date));
 
         let mut failure = None;
@@ -229,6 +247,7 @@ impl TablePlan {
         let names: Vec<_> = recipe.iter().map(|(_, name)| name.as_str()).collect();
         let zone = match recipe[0].0 {
             TimePart::Epoch => ", as a count since 1970".to_owned(),
+            _ if recipe.iter().any(|(part, _)| *part == TimePart::Week) => ", as the Monday of an ISO week".to_owned(),
             _ if has_clock(recipe) => format!(", in {}", options.format.time_zone.name()),
             _ => String::new(),
         };

@@ -8,15 +8,15 @@ use super::options::LoadOptions;
 /// The columns of the table `$1`, for [`TargetColumn::of_catalog`]. A domain stands for its base type.
 pub const TARGET_COLUMNS: &str = "WITH RECURSIVE
     domains AS (SELECT oid, typbasetype, typtypmod, typnotnull FROM pg_type WHERE typtype = 'd'),
-    typed (position, name, type, modifier, not_null, generated, has_default, declared) AS (
+    typed (position, name, type, modifier, not_null, generated, has_default, declared, note) AS (
         SELECT attnum, attname::text, atttypid, atttypmod, attnotnull, attgenerated <> '', atthasdef,
-            format_type(atttypid, atttypmod)
+            format_type(atttypid, atttypmod), col_description(attrelid, attnum)
         FROM pg_attribute WHERE attrelid = to_regclass($1::text) AND attnum > 0 AND NOT attisdropped
         UNION ALL SELECT position, name, typbasetype, typtypmod, not_null OR typnotnull, generated,
-            has_default, declared
+            has_default, declared, note
         FROM typed JOIN domains ON domains.oid = type)
     SELECT name, format_type(type, modifier), format_type(type, NULL), not_null::text, generated::text,
-        has_default::text, declared
+        has_default::text, declared, coalesce(note, '')
     FROM typed WHERE type NOT IN (SELECT oid FROM domains) ORDER BY position";
 
 #[derive(Clone, Debug)]
@@ -33,6 +33,7 @@ pub struct TargetColumn {
     pub(super) has_modifier: bool,
     /// The last number of the modifier.
     pub(super) last_modifier: Option<i32>,
+    pub(super) comment: String,
 }
 
 impl TargetColumn {
@@ -46,6 +47,7 @@ impl TargetColumn {
             is_generated: false,
             has_modifier: false,
             last_modifier: None,
+            comment: String::new(),
         }
     }
 
@@ -57,7 +59,7 @@ impl TargetColumn {
 
     /// Reads a row of [`TARGET_COLUMNS`].
     #[must_use]
-    pub fn of_catalog([name, base, plain, not_null, generated, has_default, declared]: [&str; 7]) -> Self {
+    pub fn of_catalog([name, base, plain, not_null, generated, has_default, declared, comment]: [&str; 8]) -> Self {
         Self {
             name: name.to_owned(),
             sql_type: SqlType::parse(base).or_else(|| SqlType::parse(plain)).unwrap_or(SqlType::Text),
@@ -67,6 +69,7 @@ impl TargetColumn {
             is_generated: generated == "true",
             has_modifier: base != plain,
             last_modifier: base.split_once(')').and_then(|(start, _)| start.rsplit(['(', ',']).next()?.parse().ok()),
+            comment: comment.to_owned(),
         }
     }
 

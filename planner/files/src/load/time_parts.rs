@@ -2,7 +2,7 @@
 
 use std::ops::Range;
 
-use chrono::{Datelike, NaiveDate};
+use chrono::{Datelike, NaiveDate, Weekday};
 use meridian_proto::time::US_PER_DAY;
 
 use super::clock_changes::EarlierRows;
@@ -40,6 +40,8 @@ pub(super) enum TimePart {
     /// `2` or `Q2`.
     Quarter,
     Month,
+    /// The week of ISO 8601.
+    Week,
     Day,
     DayOfYear,
     /// `01312024`, or `1312024` as a number.
@@ -115,6 +117,9 @@ impl TimePart {
                 return date()?.with_month(month).map(midnight_us);
             }
             Self::Month => return date()?.with_month(parse_month(text)?).map(midnight_us),
+            Self::Week => {
+                return NaiveDate::from_isoywd_opt(date()?.year(), parse_whole(text)?, Weekday::Mon).map(midnight_us);
+            }
             Self::Day => return date()?.with_day(parse_whole(text)?).map(midnight_us),
             Self::DayOfYear => return date()?.with_ordinal(parse_whole(text)?).map(midnight_us),
             Self::MonthDayYear | Self::DayMonthYear => {

@@ -25,6 +25,7 @@ use parquet::errors::ParquetError;
 use parquet::schema::types::{Type, TypePtr};
 
 use super::footer::correct_footer;
+use super::int96::has_finer_int96;
 use super::json::to_json;
 use super::pages::{CheckedPages, MemoryBudget};
 use super::schema::{annotate, map_columns};
@@ -92,6 +93,25 @@ impl ParquetFile {
     #[must_use]
     pub fn row_count(&self) -> u64 {
         self.metadata.metadata().file_metadata().num_rows().unsigned_abs()
+    }
+
+    /// The positions of the columns with an INT96 that microseconds cannot hold.
+    pub(crate) fn find_finer_int96(&self) -> Result<BTreeSet<usize>, SqlError> {
+        let schema = self.metadata.parquet_schema();
+        let mut positions = BTreeSet::new();
+        for leaf in (0..schema.num_columns()).filter(|leaf| is_int96(schema.column(*leaf).self_type())) {
+            for group in self.metadata.metadata().row_groups() {
+                let is_finer = decode(&self.name, || {
+                    let pages = CheckedPages::new(Arc::clone(&self.file), group, Arc::clone(&self.budget));
+                    has_finer_int96(pages, group, leaf)
+                })?;
+                if is_finer {
+                    positions.insert(schema.get_column_root_idx(leaf));
+                    break;
+                }
+            }
+        }
+        Ok(positions)
     }
 
     /// Reads the columns at the ascending positions of `targets`.

@@ -91,6 +91,9 @@ pub(super) fn has_finer_times(array: &ArrayRef) -> bool {
     match array.data_type() {
         DataType::List(_) => has_finer_times(array.as_list::<i32>().values()),
         DataType::LargeList(_) => has_finer_times(array.as_list::<i64>().values()),
+        DataType::FixedSizeList(..) => has_finer_times(array.as_fixed_size_list().values()),
+        DataType::Struct(_) => array.as_struct().columns().iter().any(has_finer_times),
+        DataType::Map(..) => array.as_map().entries().columns().iter().any(has_finer_times),
         DataType::Timestamp(TimeUnit::Nanosecond, _)
         | DataType::Time64(TimeUnit::Nanosecond)
         | DataType::Duration(TimeUnit::Nanosecond) => cast(array, &DataType::Int64)

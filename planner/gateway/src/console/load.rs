@@ -95,8 +95,10 @@ async fn write(
     call.execute(SETTINGS, vec![load.request.options.format.time_zone.name().into()]).await?;
     call.session.begin_implicit().await;
     if let Some(create) = create {
-        start_statement(call, create).await?;
-        finish_text(&mut call.recorder, &call.session, create);
+        for statement in [vec![create.to_owned()], load.plan.comment_statements(table)].concat() {
+            start_statement(call, &statement).await?;
+            finish_text(&mut call.recorder, &call.session, &statement);
+        }
     }
     let statement = load.plan.copies[0].statement(table, &load.request.options);
     let row_count = match copy(call, load, &statement).await {

@@ -28,6 +28,9 @@ async fn the_tables_of_one_file_are_joined_by_the_names_of_their_columns() {
     assert_eq!(site.rows_of("mixed", "k,v\nx,y\na,b\nc,1\na,b\nd,2\n", "--header yes").await.len(), 5);
     let legend = "day,n\n2024-01-01,1\n2024-01-02,2\n\nn: a count\nMade by Ann\n";
     assert_eq!(site.rows_of("legend", legend, "").await, ["2024-01-01|1", "2024-01-02|2"]);
+    site.write("codes", "day,n,flag\n2024-01-01,1,A\n2024-01-02,2,B\n\nflag,meaning\nA,estimated\nB,measured\n");
+    site.assert_fails("codes", "line 5: another table begins here");
+    site.load("codes --skip-footer 3");
     site.write("unrelated", "day,n\n2024-01-01,1\n2024-01-02,2\n\nyear,height\n2024,3\n");
     site.assert_fails("unrelated", "line 5: another table begins here");
 }
@@ -136,9 +139,9 @@ async fn line_protocol_fills_the_tables_of_ingest() {
 }
 
 #[tokio::test]
-async fn the_spellings_of_spark_python_and_prometheus_are_read() {
+async fn the_spellings_of_spark_python_r_and_prometheus_are_read() {
     let site = LoadSite::start().await;
-    let cases: [(&str, &str, &[&str]); 9] = [
+    let cases: [(&str, &str, &[&str]); 12] = [
         ("n,say\n1,\"a \\\"b\\\", c\\\\\"\n2,C:\\temp\n", "", &[r#"1|a "b", c\"#, r"2|C:\temp"]),
         ("n,path\n1,\"C:\\\"\n", "", &[r"1|C:\"]),
         (
@@ -148,6 +151,9 @@ async fn the_spellings_of_spark_python_and_prometheus_are_read() {
         ),
         (r#"{"n": {"0": 1, "1": 2}, "m": {"0": "a", "1": null}}"#, "", &["0|1|a", "1|2|-"]),
         (r#"{"columns": ["n"], "index": ["2024-01-01"], "data": [[1]]}"#, "--rows data", &["1|2024-01-01"]),
+        (r#"{"schema": {"fields": [{"name": "n"}]}, "data": [{"n": 1}, {"n": 2}]}"#, "", &["1", "2"]),
+        ("\"day\",\"n\"\n\"1\",2024-01-01,5\n\"2\",2024-01-02,6\n", "", &["1|2024-01-01|5", "2|2024-01-02|6"]),
+        (r#"{"columns": ["n", "m"], "index": [7, 8], "data": [[1, 2], [3, 4]]}"#, "", &["1|2|7", "3|4|8"]),
         ("[[1, \"a\"], [2, \"b\"]]", "", &["1|a", "2|b"]),
         (r#"{"r": [{"columns": ["n", "m"], "values": [[1, 2]]}]}"#, "--rows r.0.values --type m=real", &["1|2"]),
         (
@@ -164,6 +170,15 @@ async fn the_spellings_of_spark_python_and_prometheus_are_read() {
     for (index, (contents, flags, rows)) in cases.into_iter().enumerate() {
         assert_eq!(site.rows_of(&format!("f{index}"), contents, flags).await, rows, "{contents}");
     }
+}
+
+#[tokio::test]
+async fn a_comment_with_units_is_no_header() {
+    let site = LoadSite::start().await;
+    let rows = "2019 08 01 00 10 1.6 2.5\n".repeat(3);
+    site.write("buoy", format!("#YY MM DD hh mm WSPD GST\n#yr mo dy hr mn m/s m/s\n{rows}"));
+    site.load("buoy");
+    assert_eq!(site.sql.one("SELECT DISTINCT time, wspd, gst FROM buoy").await, "2019-08-01 00:10:00+00|1.6|2.5");
 }
 
 #[tokio::test]

@@ -44,6 +44,14 @@ async fn the_values_of_parquet_are_not_rounded_either() {
     site.load("times");
     assert_eq!(site.sql.one("SELECT sum(at_nanos) FROM times").await, "789");
 
+    // pyarrow has written a time with nanoseconds as INT96, and one within a struct.
+    site.write("legacy", include_bytes!("nanoseconds_int96.parquet"));
+    site.write("nested", include_bytes!("nanoseconds_struct.parquet"));
+    for name in ["legacy", "nested"] {
+        site.assert_fails(name, "column at: its times would be rounded");
+        site.load(&format!("{name} --allow rounding"));
+    }
+
     let query = "COPY (SELECT unnest('{0.1, 0.123456789}'::float8[]) AS v) TO STDOUT (FORMAT parquet)";
     site.write("reals", copy_out(&site.sql, query).await);
     site.assert_fails("reals", "row 2, column v: type real would round");
@@ -61,6 +69,9 @@ async fn a_row_of_totals_is_left_out_or_loaded_on_request() {
     site.load("sales --allow totals --table whole");
     assert_eq!(site.sql.one("SELECT sum(n), (SELECT sum(n) FROM whole) FROM sales").await, "3|6");
     assert_eq!(site.rows_of("figures", "kind,n\nsum,1\nmax,2\nsum,3\n", "").await.len(), 3);
+
+    site.write("report", "shop,n\nnorth,1\nsouth,3\nTotal (2 shops),4\nAverage,2\n");
+    site.assert_fails("report", "line 4: this row looks like totals: use --skip-footer 2");
 }
 
 #[tokio::test]

@@ -24,6 +24,11 @@ async fn a_time_in_parts_or_in_a_rare_spelling_partitions_the_table() {
         ("Month,v\n1958-03,1\n", "1958-03|1|1958-03-01"),
         ("quarter,v\n2016-Q2,1\n", "2016-Q2|1|2016-04-01"),
         ("year,quarter\n1959,3\n", "1959|3|1959-07-01"),
+        ("Week,Year\n9,2020\n", "9|2020|2020-02-24"),
+        ("Saison,Kalenderwoche\n2010/11,2011-W22\n", "2010/11|2011-W22|2011-05-30"),
+        ("date,hour,min,max\n2024-01-31,7,12,20\n", "2024-01-31|7|12|20|2024-01-31 07:00:00+00"),
+        ("date,hour,mm\n2024-01-31,7,2\n", "2024-01-31|7|2|2024-01-31 07:00:00+00"),
+        ("date,bytes_per_day\n2024-01-31,1500000000\n", "2024-01-31|1500000000"),
         ("1958-03,1\n", "1958-03|1|1958-03-01"),
         ("Year,v\n2016,1\n", "2016|1|2016-01-01"),
         ("time,v\n20180101:0010,1\n", "2018-01-01 00:10:00+00|1"),
@@ -50,11 +55,40 @@ async fn a_time_in_parts_or_in_a_rare_spelling_partitions_the_table() {
 }
 
 #[tokio::test]
+async fn later_files_have_their_time_in_the_same_parts() {
+    let site = LoadSite::start().await;
+    // The 130 alone would be half past one.
+    site.rows_of("packed", "date,time\n2024-01-01,93015\n", "").await;
+    let rows = site.rows_of("packed", "date,time\n2024-01-02,130\n", "").await;
+    assert_eq!(rows, ["2024-01-01|93015|2024-01-01 09:30:15+00", "2024-01-02|130|2024-01-02 00:01:30+00"]);
+
+    for (name, first, gap) in [
+        ("minutes", "date,hour,minute\n2024-01-31,7,5\n", "2024-01-31,8,\n"),
+        ("days", "year,month,day\n2024,1,31\n", "2024,2,\n"),
+        ("trips", "date,start,time\n2024-01-31,9:00,10:00\n", "2024-01-31,11:00,\n"),
+    ] {
+        site.rows_of(name, first, "").await;
+        site.write(name, format!("{first}{gap}"));
+        site.assert_fails(name, &format!("{name}, line 3, column "));
+    }
+}
+
+#[tokio::test]
+async fn a_column_in_utc_stays_so_beside_local_times() {
+    let site = LoadSite::start().await;
+    let zone = "--timezone Europe/Berlin";
+    let rows = site.rows_of("both", "TimeUTC,TimeDK\n2024-03-31 02:30,2024-03-31 04:30\n", zone).await;
+    assert_eq!(rows, ["2024-03-31 02:30:00+00|2024-03-31 02:30:00+00"]);
+    assert_eq!(site.rows_of("mislabeled", "utc\n2024-01-01 10:00\n", zone).await, ["2024-01-01 09:00:00+00"]);
+}
+
+#[tokio::test]
 async fn digits_are_no_local_time_and_no_month_by_mistake() {
     let site = LoadSite::start().await;
     let rows = site.rows_of("counted", "1700000000,1\n", "--timezone Asia/Tokyo").await;
     assert_eq!(rows, ["1700000000|1|2023-11-14 22:13:20+00"]);
     assert_eq!(site.rows_of("daily", "date,time\n190105,203615\n", "").await, ["190105|203615"]);
+    assert_eq!(site.rows_of("fiscal", "year,v\n2001/02,1\n", "").await, ["2001/02|1"]);
     assert_eq!(site.rows_of("either", "date\n01022024\n", "").await, ["01022024"]);
     assert_eq!(site.rows_of("told", "date\n01022024\n", "--datestyle dmy").await, ["01022024|2024-02-01"]);
 }
