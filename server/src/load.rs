@@ -11,6 +11,7 @@ mod violations;
 mod target;
 mod early_copy;
 mod staging;
+mod known_rows;
 mod table_load;
 mod points;
 

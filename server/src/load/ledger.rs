@@ -4,7 +4,7 @@
 use std::collections::{BTreeSet, HashMap, HashSet};
 
 use meridian_planner::SqlError;
-use meridian_planner_files::load::{InputFile, RowHashes};
+use meridian_planner_files::load::{FileCopy, InputFile, RowHashes};
 use meridian_planner_files::path_keys::PathKey;
 use tokio_postgres::Client;
 
@@ -16,10 +16,17 @@ use crate::import::connection::literal;
 const NAME: &str = "SELECT format('%I.%I', coalesce(current_schema(), 'public'), '_loaded_by_' || current_user)";
 const FIRST_COLUMNS: &str = "table_oid bigint, hash text, file text, loaded_at timestamptz";
 /// The columns that version 0.3.0 has not made.
-const LATER_COLUMNS: [&str; 6] =
-    ["table_name text", "size_bytes bigint", "row_count bigint", "row_hashes text", "path text", "flags text"];
+const LATER_COLUMNS: [&str; 7] = [
+    "table_name text",
+    "size_bytes bigint",
+    "row_count bigint",
+    "row_hashes text",
+    "path text",
+    "flags text",
+    "column_names text",
+];
 const HAS_LATER_COLUMNS: &str =
-    "SELECT count(*) > 0 FROM pg_attribute WHERE attrelid = to_regclass($1::text) AND attname = 'flags'";
+    "SELECT count(*) > 0 FROM pg_attribute WHERE attrelid = to_regclass($1::text) AND attname = 'column_names'";
 /// Hex digits of the hash with which an identity begins.
 const HASH_DIGITS: usize = 32;
 
@@ -41,10 +48,12 @@ struct LedgerEntry {
     path: Option<String>,
     /// The file's bytes and rows. Version 0.3.0 has noted neither.
     size: Option<(u64, u64)>,
-    /// Noted only by a role that cannot compare a file with the table.
+    /// Noted only where a file cannot be compared with the table.
     row_hashes: Option<RowHashes>,
     /// The flags of its load. Version 0.3.0 has noted none.
     flags: Option<KeptFlags>,
+    /// The columns that it has filled. Version 0.3.0 has noted none.
+    column_names: Option<Vec<String>>,
 }
 
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -70,6 +79,7 @@ pub(super) enum FileHistory {
     Changed {
         row_count: Option<u64>,
         row_hashes: Option<RowHashes>,
+        column_names: Option<Vec<String>>,
     },
     /// The file or starts of it went into a table of which this one may be a restored copy.
     Elsewhere {
@@ -101,7 +111,7 @@ impl Ledger {
         let Self { name, table, entries, .. } = self;
         let query = format!(
             "SELECT table_oid = {table}::regclass::oid::bigint, coalesce(table_name = {table}::regclass::text, false),
-                hash, file, size_bytes, row_count, row_hashes, path, flags FROM {name} ORDER BY loaded_at"
+                hash, file, size_bytes, row_count, row_hashes, path, flags, column_names FROM {name} ORDER BY loaded_at"
         );
         for row in client.query(&query, &[]).await? {
             let origin = match (row.get(0), row.get(1)) {
@@ -120,9 +130,14 @@ impl Ledger {
                 size,
                 row_hashes,
                 flags: row.get::<_, Option<&str>>(8).and_then(|text| serde_json::from_str(text).ok()),
+                column_names: row.get::<_, Option<&str>>(9).and_then(|text| serde_json::from_str(text).ok()),
             });
         }
         Ok(())
+    }
+
+    pub(super) fn knows_table(&self) -> bool {
+        self.entries.iter().any(|entry| entry.origin == EntryOrigin::Own)
     }
 
     /// The history of each file of a run.
@@ -149,8 +164,7 @@ impl Ledger {
     /// The name and the flags of an earlier load that this run lacks. That load is the last one of this file, or else
     /// of the table. Pipes share their name, and a file that is loaded `again` may correct a flag.
     pub(super) fn find_lacking_flags(&self, input: &InputFile, again: bool) -> Option<(&str, Vec<String>)> {
-        let is_restored = self.entries.iter().all(|entry| entry.origin != EntryOrigin::Own);
-        let origin = if is_restored { EntryOrigin::Namesake } else { EntryOrigin::Own };
+        let origin = if self.knows_table() { EntryOrigin::Own } else { EntryOrigin::Namesake };
         let latest_first = || self.entries.iter().rev().filter(move |entry| entry.origin == origin);
 
         let path = plain_path(input);
@@ -164,20 +178,23 @@ impl Ledger {
     pub(super) async fn note(
         &self,
         client: &Client,
-        input: &InputFile,
-        row_count: u64,
+        copy: &FileCopy,
         row_hashes: Option<RowHashes>,
     ) -> Result<(), tokio_postgres::Error> {
         let Self { name, table, flags, entries } = self;
+        let input = &copy.file.input;
         if entries.iter().any(|entry| entry.origin == EntryOrigin::Own && entry.identity == input.identity) {
             return Ok(());
         }
         let file = [&input.identity, &input.name, &plain_path(input)].map(|text| literal(text)).join(", ");
         let row_hashes = row_hashes.map_or("NULL".to_owned(), |hashes| literal(&hashes.to_string()));
         let flags = literal(&serde_json::json!(flags).to_string());
-        let contents = format!("{}, {row_count}, {row_hashes}, {flags}", input.size_bytes);
+        let column_names: Vec<_> = copy.columns().map(|column| &column.name).collect();
+        let column_names = literal(&serde_json::json!(column_names).to_string());
+        let contents = format!("{}, {}, {row_hashes}, {flags}, {column_names}", input.size_bytes, copy.file.row_count);
         let values = format!("{table}::regclass::oid::bigint, {file}, now(), {table}::regclass::text, {contents}");
-        let columns = "table_oid, hash, file, path, loaded_at, table_name, size_bytes, row_count, row_hashes, flags";
+        let columns = "table_oid, hash, file, path, loaded_at, table_name, size_bytes, row_count, row_hashes, flags, \
+            column_names";
         client.batch_execute(&format!("INSERT INTO {name} ({columns}) VALUES ({values})")).await
     }
 
@@ -198,12 +215,14 @@ impl Ledger {
         if let Some((entry, is_cut)) = own.max_by_key(|(entry, _)| (has_name(entry), entry.size)) {
             claimed.insert(&entry.identity);
             let row_count = entry.row_count().unwrap_or(0);
-            return Ok(if *is_cut { FileHistory::Cut } else { FileHistory::Grown(row_count) });
+            // An incomplete line that was left out as a footer has done no harm.
+            let has_footer = entry.flags.as_ref().is_some_and(|flags| flags.has("--skip-footer"));
+            return Ok(if *is_cut && !has_footer { FileHistory::Cut } else { FileHistory::Grown(row_count) });
         }
 
         let last_version = |origin| self.entries.iter().rfind(|entry| entry.origin == origin && has_name(entry));
         if let Some(entry) = last_version(EntryOrigin::Own) {
-            return Ok(FileHistory::Changed { row_count: entry.row_count(), row_hashes: entry.row_hashes });
+            return Ok(entry.to_changed(entry.row_hashes));
         }
 
         let others: Vec<&LedgerEntry> = starts.iter().map(|(entry, _)| *entry).chain(equal.iter().copied()).collect();
@@ -214,8 +233,7 @@ impl Ledger {
         }
 
         // A restored table may lack the rows of that version, so their hashes say nothing.
-        let changed = |entry: &LedgerEntry| FileHistory::Changed { row_count: entry.row_count(), row_hashes: None };
-        Ok(last_version(EntryOrigin::Namesake).map_or(FileHistory::New, changed))
+        Ok(last_version(EntryOrigin::Namesake).map_or(FileHistory::New, |entry| entry.to_changed(None)))
     }
 
     /// The entries of files with which this one begins, and whether their last line goes on in it.
@@ -240,6 +258,10 @@ impl Ledger {
 }
 
 impl LedgerEntry {
+    fn to_changed(&self, row_hashes: Option<RowHashes>) -> FileHistory {
+        FileHistory::Changed { row_count: self.row_count(), row_hashes, column_names: self.column_names.clone() }
+    }
+
     fn row_count(&self) -> Option<u64> {
         self.size.map(|(_, row_count)| row_count)
     }

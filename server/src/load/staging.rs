@@ -43,6 +43,22 @@ impl<'a> StagedFile<'a> {
         copy: &'a FileCopy,
         options: &LoadOptions,
     ) -> Result<Self, CommandFailure> {
+        let mut staged = Self::send_each(1, target, copy, options).await?;
+        if let (Some(column), Some(expression)) = (computed, &options.time_expression) {
+            let value = staged.compute_time(column, expression, options).await?;
+            staged.values.retain(|(replaced, _)| replaced.name != column.name);
+            staged.values.push((column, value));
+        }
+        Ok(staged)
+    }
+
+    /// Sends the first row, and each that lies `step` rows further.
+    pub(super) async fn send_each(
+        step: u64,
+        target: &'a TargetTable<'a>,
+        copy: &'a FileCopy,
+        options: &LoadOptions,
+    ) -> Result<Self, CommandFailure> {
         let definition = |column: &TargetColumn| format!("{} {}", quoted(&column.name), column.declared);
         let columns = copy.columns().map(definition).collect::<Vec<_>>().join(", ");
         let create =
@@ -51,14 +67,32 @@ impl<'a> StagedFile<'a> {
         target.client.batch_execute(&create).await.tried("create a temporary table")?;
 
         let values = copy.columns().map(|column| (column, quoted(&column.name))).collect();
-        let mut staged = Self { target, copy, values };
-        staged.send_rows(options).await?;
-        if let (Some(column), Some(expression)) = (computed, &options.time_expression) {
-            let value = staged.compute_time(column, expression, options).await?;
-            staged.values.retain(|(replaced, _)| replaced.name != column.name);
-            staged.values.push((column, value));
-        }
+        let staged = Self { target, copy, values };
+        staged.send_rows(step, options).await?;
         Ok(staged)
+    }
+
+    /// The number of rows that meet `condition`, and that equal a row of the table in the `compared` columns.
+    pub(super) async fn count_known(&self, compared: &[String], condition: &str) -> Result<u64, CommandFailure> {
+        let TargetTable { client, name: table, .. } = self.target;
+        let values: Vec<_> = self.values.iter().filter(|(column, _)| compared.contains(&column.name)).collect();
+        if values.is_empty() {
+            return Ok(0);
+        }
+
+        // A sample has few times, and only the table's rows at those are worth spelling.
+        let mut filter = self.select_time_range().await?;
+        if let Some((column, value)) = self.find_time() {
+            filter += &format!(" AND {} IN (SELECT {value} FROM {STAGE})", quoted(&column.name));
+        }
+        let names = values.iter().map(|(column, _)| quoted(&column.name)).collect::<Vec<_>>().join(", ");
+        let staged = values.iter().map(|(_, value)| value.as_str()).collect::<Vec<_>>().join(", ");
+        let query = format!(
+            "SELECT count(*) FROM {STAGE}
+             WHERE {condition} AND ROW({staged})::text IN (SELECT ROW({names})::text FROM {table} WHERE {filter})"
+        );
+        let found = client.query_one(&query, &[]).await.map_err(|error| self.reject(&error))?;
+        Ok(found.get::<_, i64>(0).unsigned_abs())
     }
 
     /// The chunk interval for the computed times.
@@ -105,7 +139,7 @@ impl<'a> StagedFile<'a> {
         client.execute(&insert, &[]).await.map_err(|error| self.reject(&error))
     }
 
-    async fn send_rows(&self, options: &LoadOptions) -> Result<(), CommandFailure> {
+    async fn send_rows(&self, step: u64, options: &LoadOptions) -> Result<(), CommandFailure> {
         let sink = self.target.client.copy_in::<_, Bytes>(&format!("COPY {STAGE} FROM STDIN")).await;
         let mut sink = Box::pin(sink.tried(&format!("load {}", self.copy.file.input.name))?);
         let mut block = Vec::new();
@@ -113,8 +147,10 @@ impl<'a> StagedFile<'a> {
         let mut sent = Ok(());
         let written = tokio::task::block_in_place(|| {
             self.copy.write_rows(options, |line, row| {
-                write!(block, "{position}\t{line}\t").expect("a vector takes all bytes");
-                block.extend_from_slice(row);
+                if position.is_multiple_of(step) {
+                    write!(block, "{position}\t{line}\t").expect("a vector takes all bytes");
+                    block.extend_from_slice(row);
+                }
                 position += 1;
                 if block.len() >= BLOCK_BYTES {
                     sent = Handle::current().block_on(sink.send(std::mem::take(&mut block).into()));
@@ -199,24 +235,33 @@ impl<'a> StagedFile<'a> {
 
     /// Rows are compared as text, since some types have no equality. Only the file's range of time is read.
     async fn select_missing(&self, rows: &str, names: &str) -> Result<String, CommandFailure> {
-        let mut within = String::new();
-        if let Some((column, value)) = self.values.iter().rfind(|(column, _)| column.is_not_null && column.is_instant())
-        {
-            let query = format!("SELECT min({value})::text, max({value})::text FROM {STAGE}");
-            let ends = self.target.client.query_one(&query, &[]).await.tried("find the times of the file")?;
-            if let (Some(first), Some(last)) = (ends.get::<_, Option<&str>>(0), ends.get::<_, Option<&str>>(1)) {
-                within = format!("WHERE {} BETWEEN {} AND {}", quoted(&column.name), literal(first), literal(last));
-            }
-        }
+        let within = self.select_time_range().await?;
         Ok(format!(
             "SELECT * FROM (
                 SELECT *, row_number() OVER (PARTITION BY _load_text) AS _load_rank
                 FROM (SELECT *, ROW({names})::text AS _load_text FROM ({rows}) AS staged) AS spelled
             ) AS ranked LEFT JOIN (
-                SELECT ROW({names})::text AS _load_text, count(*) AS _load_count FROM {} {within} GROUP BY 1
+                SELECT ROW({names})::text AS _load_text, count(*) AS _load_count FROM {} WHERE {within} GROUP BY 1
             ) AS stored USING (_load_text) WHERE _load_rank > coalesce(_load_count, 0)",
             self.target.name
         ))
+    }
+
+    /// The condition for the rows of the table that lie within the file's range of time.
+    async fn select_time_range(&self) -> Result<String, CommandFailure> {
+        let Some((column, value)) = self.find_time() else { return Ok("true".to_owned()) };
+        let query = format!("SELECT min({value})::text, max({value})::text FROM {STAGE}");
+        let ends = self.target.client.query_one(&query, &[]).await.tried("find the times of the file")?;
+        Ok(match (ends.get::<_, Option<&str>>(0), ends.get::<_, Option<&str>>(1)) {
+            (Some(first), Some(last)) => {
+                format!("{} BETWEEN {} AND {}", quoted(&column.name), literal(first), literal(last))
+            }
+            _ => "true".to_owned(),
+        })
+    }
+
+    fn find_time(&self) -> Option<&(&'a TargetColumn, String)> {
+        self.values.iter().rfind(|(column, _)| column.is_not_null && column.is_instant())
     }
 
     fn reject(&self, error: &tokio_postgres::Error) -> CommandFailure {

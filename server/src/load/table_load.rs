@@ -11,6 +11,7 @@ use tokio_postgres::Client;
 
 use super::arguments::LoadArgs;
 use super::early_copy::EarlyCopy;
+use super::known_rows::{check_not_loaded, check_not_widened};
 use super::ledger::FileHistory;
 use super::report::{comment, counted, gauge, with_progress};
 use super::sources::is_second_of_equals;
@@ -56,6 +57,11 @@ pub(super) async fn load_table(
     let options = args.options().for_table(target.columns.as_deref());
     let mut load = TableLoad { is_new: target.columns.is_none(), target, args, options };
     let Some(mut plan) = load.plan_or_finish(due, loaded).await? else { return Ok(()) };
+    let has_rule = args.again || args.missing || args.on_conflict.is_some();
+    if load.target.has_unlisted_rows && load.target.can_compare && !has_rule {
+        check_not_loaded(&load.target, &plan, &due_histories, &load.options).await?;
+    }
+
     for (mut copy, history) in std::mem::take(&mut plan.copies).into_iter().zip(due_histories) {
         let row_count =
             with_progress("loading", gauge(&copy.file.input), load.send(&mut plan, &mut copy, &history)).await?;
@@ -74,7 +80,7 @@ pub(super) async fn print_table(
     let plan = plan(table, inputs, Vec::new(), None, options).await?;
     if plan.computed.is_some() {
         comment("a load picks the chunk interval by the values of --time-expression")?;
-        print_line(&plan.create_table(table))?;
+        print_line(&plan.create_script(table))?;
     }
     Ok(())
 }
@@ -107,7 +113,7 @@ impl TableLoad<'_> {
     ) -> Result<u64, CommandFailure> {
         let Self { target, args, options, is_new } = self;
         let filter = self.pick_filter(copy, history)?;
-        let create = if *is_new { plan.create_table(target.name) } else { String::new() };
+        let create = if *is_new { plan.create_script(target.name) } else { String::new() };
         if let (RowFilter::After(row_count), None, None) = (filter, &plan.computed, args.on_conflict) {
             copy.skipped_rows = row_count;
             return target.load(&create, copy, options).await;
@@ -118,8 +124,13 @@ impl TableLoad<'_> {
         if *is_new {
             self.create_for_staged(plan, &staged).await?;
         }
+        let is_guarded = filter == RowFilter::Missing && !args.missing;
+        if is_guarded {
+            check_not_widened(&staged, copy, history, target.name).await?;
+        }
+
         let row_count = staged.insert(filter, args.on_conflict).await?;
-        if filter == RowFilter::Missing && !args.missing {
+        if is_guarded {
             let mut columns = copy.columns().chain(&computed);
             let has_clock = columns.any(|column| matches!(column.sql_type, SqlType::Timestamptz | SqlType::Timestamp));
             check_found(&copy.file, copy.file.row_count - row_count, history, has_clock, target.name)?;
@@ -130,6 +141,11 @@ impl TableLoad<'_> {
     fn pick_filter(&self, copy: &FileCopy, history: &FileHistory) -> Result<RowFilter, CommandFailure> {
         let TargetTable { name: table, can_compare, .. } = self.target;
         let stop = |reason: String| Err(CommandFailure::failed(format!("{}: {reason}", copy.file.input.name)));
+        let obstacle = if can_compare {
+            "a trigger may have changed them: use --missing if it has not,"
+        } else {
+            "this role cannot compare them: use"
+        };
         match history {
             _ if self.args.missing && self.target.columns.is_none() => Ok(RowFilter::After(0)),
             _ if self.args.missing && can_compare => Ok(RowFilter::Missing),
@@ -141,24 +157,27 @@ impl TableLoad<'_> {
             FileHistory::Cut => stop(format!(
                 "its last line was incomplete when it was loaded: delete that row from {table}, and use --missing"
             )),
-            FileHistory::Changed { .. } | FileHistory::Elsewhere { .. } | FileHistory::Unknown if can_compare => {
+            FileHistory::Changed { .. } | FileHistory::Elsewhere { .. } | FileHistory::Unknown
+                if self.target.shows_loaded_rows() =>
+            {
                 Ok(RowFilter::Missing)
             }
-            FileHistory::Changed { row_count: Some(1..), row_hashes } => {
+            FileHistory::Changed { row_count: Some(1..), row_hashes, .. } => {
                 let overlap = row_hashes.map(|hashes| hashes.find_overlap(copy, &self.options));
                 match overlap.transpose().map_err(failed)? {
                     Some(RowOverlap::Absent) => Ok(RowFilter::After(0)),
                     Some(RowOverlap::Start(row_count)) => Ok(RowFilter::After(row_count)),
                     Some(RowOverlap::Partial) | None => stop(format!(
-                        "{table} may have some of its rows from an earlier version, and this role cannot compare \
-                         them: use --on-conflict, or --again to load all"
+                        "{table} may have some of its rows from an earlier version, and {obstacle} \
+                         --on-conflict, or --again to load all"
                     )),
                 }
             }
             FileHistory::Elsewhere { is_namesake: true, .. } => stop(format!(
-                "it was loaded before {table} was restored or replaced, and this role cannot compare their rows: \
-                 leave it out, or use --on-conflict or --again"
+                "{table} may have its rows from before a restore or a replacement, and {obstacle} --on-conflict, or \
+                 --again to load all"
             )),
+            FileHistory::Changed { .. } | FileHistory::Elsewhere { .. } if can_compare => Ok(RowFilter::Missing),
             _ => Ok(RowFilter::After(0)),
         }
     }
@@ -169,9 +188,9 @@ impl TableLoad<'_> {
             if let Some((_, days)) = &mut plan.partitioning {
                 *days = staged.pick_chunk_days().await?;
             }
-            print_line(&plan.create_table(table))?;
+            print_line(&plan.create_script(table))?;
         }
-        client.batch_execute(&plan.create_table(table)).await.tried(&format!("create the table {table}"))
+        client.batch_execute(&plan.create_script(table)).await.tried(&format!("create the table {table}"))
     }
 }
 
@@ -187,7 +206,7 @@ fn find_histories(
         return ledger.look_up(inputs).map_err(failed);
     }
     // A comparison would take the second of two equal files for loaded.
-    if target.can_compare && !inputs.iter().any(is_second_of_equals) {
+    if target.shows_loaded_rows() && !inputs.iter().any(is_second_of_equals) {
         return Ok(vec![FileHistory::Unknown; inputs.len()]);
     }
     if target.columns.is_some() && !args.missing && args.on_conflict.is_none() {
@@ -297,7 +316,7 @@ async fn plan(
     let plan = TablePlan::try_new(files, &earlier, existing, options).map_err(failed)?;
     plan.notes.iter().try_for_each(|note| comment(note))?;
     if is_new && plan.computed.is_none() {
-        print_line(&plan.create_table(table))?;
+        print_line(&plan.create_script(table))?;
     } else if !is_new && (!options.types.is_empty() || options.time_column.is_some() || options.is_plain) {
         comment(&format!("{table} exists, and keeps its types and its time column"))?;
     }

@@ -19,8 +19,10 @@ use crate::import::connection::{FailureContext, reason};
 
 const ENUM_LABELS: &str = "SELECT attname::text, array_agg(enumlabel::text)
     FROM pg_attribute JOIN pg_enum ON enumtypid = atttypid WHERE attrelid = to_regclass($1::text) GROUP BY 1";
+/// The bits 1, 2 and 4 of a trigger's type mean FOR EACH ROW, BEFORE and INSERT.
 const ACCESS: &str = "SELECT has_table_privilege($1::text, 'SELECT') AND NOT row_security_active($1::text),
-    has_database_privilege(current_database(), 'TEMPORARY')";
+    has_database_privilege(current_database(), 'TEMPORARY'),
+    EXISTS (SELECT FROM pg_trigger WHERE tgrelid = to_regclass($1::text) AND (tgtype & 7) = 7 AND tgenabled <> 'D')";
 /// The columns of each unique key that has no condition and no expression, the primary key first.
 const KEYS: &str = "SELECT array_agg(attname::text)
     FROM pg_index JOIN pg_attribute ON attrelid = indrelid AND attnum = ANY (indkey)
@@ -36,6 +38,10 @@ pub(super) struct TargetTable<'a> {
     pub columns: Option<Vec<TargetColumn>>,
     /// Whether the role can compare a file with the table: it sees all rows, and may create a temporary table.
     pub can_compare: bool,
+    /// Whether a trigger may change the rows of a file, which a comparison would then miss.
+    pub may_change_rows: bool,
+    /// Whether the table has rows, although the list has no file for it.
+    pub has_unlisted_rows: bool,
     enum_labels: HashMap<String, Vec<String>>,
 }
 
@@ -44,11 +50,25 @@ impl<'a> TargetTable<'a> {
         let columns = read_columns(client, name).await?;
         let enums = client.query(ENUM_LABELS, &[&name]).await.tried(&format!("look up the enums of {name}"))?;
         let enum_labels = enums.iter().map(|row| (row.get(0), row.get(1))).collect();
-        let mut table = Self { client, name, ledger: None, columns, can_compare: false, enum_labels };
+        let mut table = Self {
+            client,
+            name,
+            ledger: None,
+            columns,
+            can_compare: false,
+            may_change_rows: false,
+            has_unlisted_rows: false,
+            enum_labels,
+        };
         match table.open_ledger(flags).await {
             Err(error) if error.code() == Some(&SqlState::INSUFFICIENT_PRIVILEGE) => Ok(table),
             opened => opened.tried("read the list of loaded files").map(|()| table),
         }
+    }
+
+    /// Whether a comparison finds every row that an earlier load has brought.
+    pub(super) fn shows_loaded_rows(&self) -> bool {
+        self.can_compare && !self.may_change_rows
     }
 
     /// Runs `create` and the COPY in one transaction. Returns the number of rows.
@@ -80,10 +100,10 @@ impl<'a> TargetTable<'a> {
         let InputFile { name, .. } = &copy.file.input;
         if let Some(ledger) = &self.ledger {
             let mut row_hashes = None;
-            if self.columns.is_some() && !self.can_compare {
+            if self.columns.is_some() && !self.shows_loaded_rows() {
                 row_hashes = Some(RowHashes::of(copy, options).map_err(failed)?);
             }
-            let noted = ledger.note(self.client, &copy.file.input, copy.file.row_count, row_hashes).await;
+            let noted = ledger.note(self.client, copy, row_hashes).await;
             noted.tried(&format!("note {name} as loaded"))?;
         }
         self.client.batch_execute("COMMIT").await.tried(&format!("commit the rows of {name}"))
@@ -151,6 +171,7 @@ impl<'a> TargetTable<'a> {
             let access = self.client.query_one(ACCESS, &[&self.name]).await?;
             sees_all_rows = access.get(0);
             self.can_compare = sees_all_rows && access.get(1);
+            self.may_change_rows = access.get(2);
         }
 
         let mut ledger = Ledger::open(self.client, self.name, flags).await?;
@@ -163,6 +184,7 @@ impl<'a> TargetTable<'a> {
         }
         if !is_empty {
             ledger.read(self.client).await?;
+            self.has_unlisted_rows = sees_all_rows && !ledger.knows_table();
         }
         self.ledger = Some(ledger);
         Ok(())

@@ -127,6 +127,72 @@ async fn a_restored_table_gets_the_rows_that_its_backup_lacks() {
 }
 
 #[tokio::test]
+async fn files_that_another_role_has_loaded_are_not_doubled() {
+    let site = LoadSite::start().await;
+    site.write("t/b", days(1..=2));
+    site.load("t");
+    site.sql.run("CREATE ROLE cron LOGIN; GRANT CREATE ON SCHEMA public TO cron; GRANT ALL ON t TO cron").await;
+    site.write("t/a", days(4..=4));
+    site.write("t/b", days(1..=3));
+    for (arguments, code) in [("t", 1), ("t", 1), ("t --missing", 0), ("t", 0)] {
+        let output = run(site.command("cron", arguments));
+        assert_eq!(output.code, Some(code), "{output:?}");
+    }
+    assert_eq!(numbers(&site, "t").await, "1 2 3 4");
+
+    // Retention has dropped the first rows, and a restore has brought the table back without its list.
+    let minutes: String = (0..3000).map(|n| format!("{},{n}\n", 1_700_000_000 + 60 * n)).collect();
+    site.write("long", format!("time,n\n{minutes}"));
+    site.load("long");
+    site.sql.run("DELETE FROM long WHERE n < 2500; DROP TABLE _loaded_by_meridian").await;
+    site.assert_fails("long", "has rows of this file");
+    assert_eq!(site.rows_of("long", "time,n\n1700150040,7\n", "").await.len(), 501);
+}
+
+#[tokio::test]
+async fn rows_that_a_trigger_has_changed_are_not_doubled() {
+    let site = LoadSite::start().await;
+    site.sql
+        .run(
+            "CREATE TABLE t (day date, n int);
+             CREATE FUNCTION scale() RETURNS trigger LANGUAGE plpgsql
+                 AS $$ BEGIN NEW.n := NEW.n * 10; RETURN NEW; END $$;
+             CREATE TRIGGER scale BEFORE INSERT ON t FOR EACH ROW EXECUTE FUNCTION scale()",
+        )
+        .await;
+    for range in [1..=2, 1..=3, 4..=5] {
+        site.write("t", json_days(range));
+        site.load("t");
+    }
+    site.write("t", json_days(5..=6));
+    site.assert_fails("t", "a trigger may have changed them");
+    assert_eq!(numbers(&site, "t").await, "10 20 30 40 50");
+}
+
+#[tokio::test]
+async fn a_file_that_was_rewritten_with_a_further_column_is_not_doubled() {
+    let site = LoadSite::start().await;
+    site.write("t", days(1..=1));
+    site.load("t");
+    site.sql.run("ALTER TABLE t ADD m int").await;
+    site.write("t", "day,n,m\n2024-01-01,1,7\n2024-01-02,2,7\n");
+    site.assert_fails("t", "from before it had \"m\"");
+    site.write("t", "day,n,m\n2024-01-01,1,\n2024-01-02,2,7\n");
+    site.load("t");
+    assert_eq!(numbers(&site, "t").await, "1 2");
+}
+
+#[tokio::test]
+async fn an_incomplete_line_may_be_left_for_the_next_run() {
+    let site = LoadSite::start().await;
+    for last in [1, 3] {
+        site.write("log", format!("{}2024-0", days(1..=last)));
+        site.load("log --skip-footer 1");
+    }
+    assert_eq!(numbers(&site, "log").await, "1 2 3");
+}
+
+#[tokio::test]
 async fn a_role_that_sees_no_rows_doubles_none() {
     let site = LoadSite::start().await;
     site.sql
@@ -227,7 +293,8 @@ async fn the_list_of_version_0_3_0_still_counts() {
     let site = LoadSite::start().await;
     site.write("log", days(1..=2));
     site.load("log");
-    let actions = "DROP table_name, DROP size_bytes, DROP row_count, DROP row_hashes, DROP path, DROP flags";
+    let actions = "DROP table_name, DROP size_bytes, DROP row_count, DROP row_hashes, DROP path, DROP flags, \
+        DROP column_names";
     site.sql.run(&format!("ALTER TABLE _loaded_by_meridian {actions}")).await;
     assert!(site.load("log").stdout.contains("skipped"));
     site.write("log", days(1..=3));
