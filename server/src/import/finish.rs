@@ -41,7 +41,7 @@ pub async fn begin(
 
     access::close(target, &ledger, plan).await?;
     roles::create(target, facts, &ledger, &plan.roles).await?;
-    settings::apply(target, &plan.settings).await?;
+    settings::apply(target, &ledger, &plan.settings).await?;
     Ok(ledger)
 }
 
@@ -104,7 +104,7 @@ pub fn print_script(plan: &ImportPlan) -> Result<(), CommandFailure> {
         print_line("-- The roles also get their passwords, which are not printed.")?;
     }
     print_statements(plan.roles.iter().map(ImportRole::creation))?;
-    print_statements(&plan.settings)?;
+    print_statements(plan.settings.iter().map(|setting| &setting.statement))?;
     print(&plan.before_rows)?;
     print_statements(plan.closings.iter().map(|closing| &closing.statement))?;
     print_line("-- The rows are copied here.")?;

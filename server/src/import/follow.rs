@@ -19,7 +19,7 @@ mod slot;
 mod ends;
 mod copy;
 mod definitions;
-mod types;
+mod facts;
 mod summaries;
 mod routing;
 mod session;

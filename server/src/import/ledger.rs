@@ -31,6 +31,8 @@ pub enum LedgerKey {
     Role(String),
     /// The import has run this GRANT. The value takes it back.
     Grant(String),
+    /// The import has copied the setting that this statement resets.
+    Setting(String),
     /// Copied rows, as `table WHERE condition`. The value is their fingerprint in the source.
     Range(String),
     /// The fingerprint of these copied rows, followed by the stamps of their relations.
@@ -200,6 +202,7 @@ impl LedgerKey {
             Self::Object(name) => format!("object {name}"),
             Self::Role(name) => format!("role {name}"),
             Self::Grant(statement) => format!("grant {statement}"),
+            Self::Setting(statement) => format!("setting {statement}"),
             Self::Stamp(rows) => format!("stamp {rows}"),
             Self::Files(relation) => format!("files {relation}"),
             Self::Choice => "choice".to_owned(),

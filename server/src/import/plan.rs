@@ -14,7 +14,7 @@ use tokio_postgres::{Client, Error, Row};
 use super::collations::{note_database_order, read_kept_collations};
 use super::connection::{FailureContext, first_row, literal};
 use super::source::source_rejection;
-use super::steps::{GrantPhase, ImportGrant, ImportRole, ImportStep, PublicClosing, StepKind};
+use super::steps::{GrantPhase, ImportGrant, ImportRole, ImportSetting, ImportStep, PublicClosing, StepKind};
 use super::target::TargetFacts;
 use crate::failure::CommandFailure;
 
@@ -46,6 +46,10 @@ const BUILT_IN_CALLS: &str = "
 const UNFIT_HYPERTABLES: &str = "
     SELECT rel::text, column_name FROM new_hypertables
     WHERE rel IN (SELECT rel FROM hypertables) OR (rel, column_name) NOT IN (SELECT rel, attname::text FROM columns)";
+const FACTS: &str = "
+    SELECT 'TYPE ' || whole::regtype, fact FROM type_facts
+    UNION ALL
+    SELECT object, coalesce(pg_get_function_result(oid), '') FROM accesses WHERE class = 'pg_proc'::regclass";
 /// Only a superuser can read the verifiers. Meridian takes those of SCRAM with at least 4,096 rounds.
 const VERIFIERS: &str = r"
     SELECT rolname::text,
@@ -96,15 +100,15 @@ pub enum PlanPurpose {
 pub struct ImportPlan {
     pub closings: Vec<PublicClosing>,
     pub roles: Vec<ImportRole>,
-    pub settings: Vec<String>,
+    pub settings: Vec<ImportSetting>,
     pub before_rows: Vec<ImportStep>,
     pub tables: Vec<ImportTable>,
     pub after_rows: Vec<ImportStep>,
     pub grants: Vec<ImportGrant>,
     /// The JSON of each table's shape, for a follower.
     pub shapes: Vec<String>,
-    /// The facts on which the values of each created type depend, for a follower.
-    pub types: BTreeMap<String, BTreeSet<String>>,
+    /// The facts about each created type and routine that cannot change in place, for a follower.
+    pub facts: BTreeMap<String, BTreeSet<String>>,
     pub aggregates: Vec<ImportAggregate>,
     /// The statements that fill materialized views, which then run as their owners.
     pub refreshes: Vec<ImportStep>,
@@ -363,7 +367,7 @@ impl<'a> Catalog<'a> {
         plan.before_rows = self.steps(include_str!("plan/before_rows.sql")).await?;
         if self.purpose == PlanPurpose::Follow {
             plan.shapes = self.strings(include_str!("plan/shapes.sql")).await?;
-            self.add_types(plan).await?;
+            self.add_facts(plan).await?;
         }
         plan.after_rows = self.steps(include_str!("plan/after_rows.sql")).await?;
         plan.after_rows.extend(self.sequence_values().await?);
@@ -384,12 +388,12 @@ impl<'a> Catalog<'a> {
         Ok(())
     }
 
-    async fn add_types(&self, plan: &mut ImportPlan) -> Result<(), Error> {
+    async fn add_facts(&self, plan: &mut ImportPlan) -> Result<(), Error> {
         let created: BTreeSet<&str> = plan.before_rows.iter().filter_map(|step| step.object.as_deref()).collect();
-        for row in self.query("SELECT 'TYPE ' || whole::regtype, fact FROM type_facts").await? {
+        for row in self.query(FACTS).await? {
             let name: String = row.get(0);
             if created.contains(name.as_str()) {
-                plan.types.entry(name).or_default().insert(row.get(1));
+                plan.facts.entry(name).or_default().insert(row.get(1));
             }
         }
         Ok(())
@@ -454,7 +458,7 @@ impl<'a> Catalog<'a> {
             let statement: String = row.get("statement");
             match row.get::<_, Option<&str>>("why_left_out") {
                 Some(reason) => plan.notes.push(format!("a setting is not copied, since {reason}: {statement}")),
-                None => plan.settings.push(statement),
+                None => plan.settings.push(ImportSetting { statement, undo: row.get("undo") }),
             }
         }
         Ok(())

@@ -14,7 +14,7 @@ pub struct ImportStep {
     /// The table or aggregate with which the statement's effect ends.
     pub relation: Option<String>,
     /// The tables that a foreign key refers to, or that a continuous aggregate reads. Before the rows, the types that
-    /// the statement defines or needs, each as `TYPE name`.
+    /// the statement alters or needs, each as `TYPE name`.
     pub referenced: Vec<String>,
     /// The statement that takes the effect back.
     pub undo: Option<String>,
@@ -46,6 +46,12 @@ pub enum StepKind {
     /// A statement that waits until the source no longer changes.
     #[default]
     Late,
+}
+
+/// A setting of the database or of a role, with the statement that resets it.
+pub struct ImportSetting {
+    pub statement: String,
+    pub undo: String,
 }
 
 /// A privilege on the database or a schema that PUBLIC lacks in the source.

@@ -60,7 +60,7 @@ impl TableChange {
     }
 
     /// `None` if the ranges and their rows stay as they are. NOT NULL is left to [`require_values`].
-    pub fn between(old: &TableShape, new: &TableShape, changed_types: &BTreeSet<String>) -> Option<Self> {
+    pub fn between(old: &TableShape, new: &TableShape, changed_objects: &BTreeSet<String>) -> Option<Self> {
         let is_rewritten = old.traces.keys().any(|trace| !new.traces.contains_key(trace))
             || new.traces.iter().any(|(trace, is_harmless)| !is_harmless && !old.traces.contains_key(trace));
         let has_time_in_key = |shape: &TableShape| {
@@ -76,7 +76,7 @@ impl TableChange {
         });
         let loses_type = old.columns.iter().any(|earlier| {
             let Some(own_type) = &earlier.own_type else { return false };
-            changed_types.contains(own_type)
+            changed_objects.contains(own_type)
                 || find(new, earlier).is_some_and(|column| column.own_type != earlier.own_type)
         });
         if old.oid != new.oid || time_of(old) != time_of(new) || reuses_name || loses_type {

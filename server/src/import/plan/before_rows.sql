@@ -22,8 +22,6 @@ type_attributes AS (
 ),
 -- The statements that must run again when a follower has dropped a type.
 type_uses (stage, place, used) AS (
-    SELECT 2, oid::bigint, oid FROM defined_types
-    UNION ALL
     SELECT 3, place, oid FROM type_attributes
     UNION ALL
     SELECT 4, r.oid::bigint, coalesce(nullif(typelem, 0), t.oid)

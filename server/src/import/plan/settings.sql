@@ -17,9 +17,8 @@ settings AS (
           AND name NOT IN (SELECT name FROM stored WHERE role = (SELECT oid FROM pg_roles WHERE rolname = session_user))
     ) ranked ORDER BY role, lower(name), rank DESC
 )
-SELECT format('ALTER %s %I SET %I TO %s',
-              CASE role WHEN 0 THEN 'DATABASE' ELSE format('ROLE %s IN DATABASE', role::regrole) END,
-              input->>'target_database', name,
+SELECT format('%s RESET %I', head, name) AS undo,
+       format('%s SET %I TO %s', head, name,
               CASE WHEN name <> 'search_path' THEN quote_literal(value)
               ELSE (SELECT coalesce(string_agg(quote_literal(coalesce(replace(part[1], '""', '"'), lower(part[2]))),
                                                ', ' ORDER BY place), '''''')
@@ -28,5 +27,7 @@ SELECT format('ALTER %s %I SET %I TO %s',
        CASE WHEN name IN ('role', 'session_authorization') THEN 'a session of Meridian begins as its login'
             WHEN name = 'default_transaction_read_only' AND role = 0 THEN 'it may only serve to stop the source''s writers'
        END AS why_left_out
-FROM settings, given
-ORDER BY role <> 0, 1
+FROM settings, given,
+     format('ALTER %s %I', CASE role WHEN 0 THEN 'DATABASE' ELSE format('ROLE %s IN DATABASE', role::regrole) END,
+            input->>'target_database') head
+ORDER BY role <> 0, statement

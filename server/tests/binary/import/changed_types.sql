@@ -15,4 +15,8 @@ INSERT INTO amounts VALUES (NULL);
 
 ALTER TYPE side RENAME TO hand;
 
+DROP FUNCTION answer CASCADE;
+CREATE FUNCTION answer() RETURNS text RETURN 'one';
+CREATE VIEW answers AS SELECT answer();
+
 ALTER TYPE color ADD VALUE 'green';

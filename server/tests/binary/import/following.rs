@@ -150,6 +150,7 @@ async fn changes_of_definitions_are_followed() {
     source.run("CREATE DOMAIN small AS int CONSTRAINT tiny CHECK (VALUE < 5)").await;
     source.run("CREATE TABLE hosts (name text, key text); INSERT INTO hosts VALUES ('n9'), ('n10')").await;
     source.run("GRANT SELECT (name, key), UPDATE (name) ON hosts TO app; CREATE TABLE left_out (n int)").await;
+    source.run("ALTER DATABASE postgres SET app.mode = 'trial'; ALTER ROLE app SET timezone = 'Asia/Tokyo'").await;
     check(&import(&postgres, &url(node.sql_port(), "meridian"), "--follow --exclude typo"), 1, &["does not exist"]);
     let _follower = Follower::start(&postgres, &node, "--exclude left_out");
     await_filled(&target).await;
@@ -174,6 +175,7 @@ async fn changes_of_definitions_are_followed() {
         "ALTER TABLE twins ALTER n TYPE text USING n || 'th'",
         "ALTER TABLE accounts RENAME essay TO story; ALTER TYPE mood ADD VALUE 'glad' BEFORE 'sad'",
         "CREATE OR REPLACE VIEW total AS SELECT sum(balance), count(*) FROM accounts",
+        "ALTER ROLE app RESET timezone",
         "DROP TYPE side; DROP FUNCTION old; ALTER DOMAIN small DROP CONSTRAINT tiny",
         "CREATE COLLATION numbered (provider = icu, locale = 'en-u-kn'); REVOKE SELECT (key) ON hosts FROM app;
          ALTER TABLE hosts ALTER name TYPE text COLLATE numbered, ADD site text COLLATE numbered DEFAULT 'n9'",
@@ -187,6 +189,7 @@ async fn changes_of_definitions_are_followed() {
     compare(&source, &target, &["TABLE later", "SELECT to_regclass('scratch'), enum_range(NULL::mood)"]).await;
     compare(&source, &target, &["SELECT to_regtype('side'), to_regproc('old'), 9::small"]).await;
     compare(&source, &target, &["SELECT min(name), bool_and(site < 'n10') FROM hosts", privileges]).await;
+    assert_eq!(target.rows("SELECT setconfig FROM pg_db_role_setting").await, ["{app.mode=trial}"]);
     assert_eq!(target.fail("UPDATE accounts SET tier = NULL").await.0, "23502");
 }
 
@@ -205,6 +208,7 @@ async fn a_changed_type_is_made_anew_with_its_tables_and_routines() {
         "SELECT pair, (pair).first, pairs, first_of(pair) FROM pairs",
         "TABLE firsts",
         "TABLE nested",
+        "TABLE answers",
         "SELECT enum_range(NULL::mood), enum_range(NULL::level), enum_range(NULL::color)",
         "SELECT * FROM levels ORDER BY 1",
         "SELECT * FROM amounts ORDER BY 1",

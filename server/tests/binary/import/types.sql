@@ -19,5 +19,8 @@ CREATE TABLE amounts AS SELECT 1::amount;
 CREATE TYPE side AS ENUM ('left');
 CREATE TABLE sides AS SELECT 'left'::side;
 
+CREATE FUNCTION answer() RETURNS int RETURN 1;
+CREATE VIEW answers AS SELECT answer();
+
 CREATE TYPE color AS ENUM ('red');
 CREATE TABLE growing AS SELECT 'red'::color;

@@ -13,13 +13,13 @@ use crate::import::follow::definitions::{
     TableChange, altered_shape, change_table, create_tables, drop_outdated_objects, open_to_readers, read_signature,
     require_values, undo_outdated,
 };
+use crate::import::follow::facts::{drop_objects, find_changed_objects, record_facts};
 use crate::import::follow::ranges::{RangeKey, TableIndex};
 use crate::import::follow::records::{from_json, range_entry, range_key, read_ranges, read_shapes, shape_key, to_json};
 use crate::import::follow::slot::SourceMoment;
 use crate::import::follow::summaries::{fill_and_start, has_unfilled};
 use crate::import::follow::tables::{FollowedTable, TableShape};
 use crate::import::follow::times::TimeKind;
-use crate::import::follow::types::{drop_types, find_changed_types, record_types};
 use crate::import::ledger::{ImportLedger, LedgerKey};
 use crate::import::progress::print_once;
 use crate::import::target::TargetFacts;
@@ -64,29 +64,29 @@ impl FollowerSession<'_> {
         let tables: Vec<FollowedTable> = shapes.collect::<Result<_, _>>()?;
 
         let earlier = ImportLedger::read(self.target).await?;
-        let changed_types = find_changed_types(&earlier, &plan)?;
+        let changed_objects = find_changed_objects(&earlier, &plan)?;
         let mut changes = BTreeMap::new();
         for (name, old) in &self.shapes {
             let new = tables.iter().find(|table| table.shape.name == *name);
             let change =
-                new.map_or(Some(TableChange::Recreate), |new| TableChange::between(old, &new.shape, &changed_types));
+                new.map_or(Some(TableChange::Recreate), |new| TableChange::between(old, &new.shape, &changed_objects));
             changes.extend(change.map(|change| (name.clone(), change)));
         }
         self.check_not_copied(&changes)?;
 
         let dropped = changes.iter().filter(|(_, change)| **change == TableChange::Recreate);
         let dropped: BTreeSet<String> = dropped.map(|(name, _)| name.clone()).collect();
-        let alters_columns = !changed_types.is_empty() || changes.values().any(TableChange::alters_columns);
+        let alters_columns = !changed_objects.is_empty() || changes.values().any(TableChange::alters_columns);
         undo_outdated(self.target, &earlier, &plan, &dropped, alters_columns).await?;
         for name in &dropped {
             self.drop_table(name).await?;
         }
         drop_outdated_objects(self.target, &plan).await?;
-        drop_types(self.target, &plan, &changed_types).await?;
+        drop_objects(self.target, &earlier, &plan, &changed_objects).await?;
 
         let ledger = begin(self.target, &facts, &read_source_name(self.source).await?, &plan).await?;
         let postponed = create_tables(self.target, &ledger, &plan, &self.shapes.keys().cloned().collect()).await?;
-        record_types(self.target, &plan).await?;
+        record_facts(self.target, &plan).await?;
         for table in tables {
             let change = changes.remove(&table.shape.name);
             self.adopt_table(table, change).await?;
