@@ -457,13 +457,16 @@ impl StatementCatalog {
         }
     }
 
-    /// The schemas in which a name is searched, in order.
+    /// The schemas in which a name is searched, in order. The temporary schema is first, unless the path names it.
     pub fn namespaces<'a>(&'a self, name: &'a QualifiedName) -> impl Iterator<Item = &'a str> {
         let schema = name.schema.as_deref();
         let temporary =
             self.overlay.temporary.as_deref().filter(|_| schema.map_or(!self.is_in_view, |schema| schema == TEMPORARY));
-        let path = self.search_path.iter().map(String::as_str).filter(move |_| schema.is_none());
-        temporary.into_iter().chain(schema).chain(path)
+        let path: &[String] = if schema.is_none() { &self.search_path } else { &[] };
+
+        // A SECURITY DEFINER routine names it last, so that its caller's temporary tables hide none of its tables.
+        let (before, after) = path.split_at(path.iter().position(|searched| searched == TEMPORARY).unwrap_or(0));
+        before.iter().map(String::as_str).chain(temporary).chain(schema).chain(after.iter().map(String::as_str))
     }
 
     /// Whether a name without a schema may mean an object of this schema.
