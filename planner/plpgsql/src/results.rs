@@ -43,7 +43,8 @@ impl RoutineInterpreter<'_> {
         row: Vec<Scalar>,
     ) -> Result<(), SqlError> {
         let row = match &callee.result {
-            DeclarationType::Row(fields) if fields.len() == row.len() => {
+            // A lone value may be the whole row.
+            DeclarationType::Row(fields) if fields.len() == row.len() && row.len() > 1 => {
                 self.convert_scalars(row, fields.iter().map(|(_, field_type)| field_type))?
             }
             DeclarationType::Value(result) if result.sql.record().is_none() => {
@@ -56,10 +57,12 @@ impl RoutineInterpreter<'_> {
 
     pub(crate) fn return_rows(&mut self, frame: &mut CallFrame, columns: Vec<Datum>) -> Result<(), SqlError> {
         let wanted = frame.callee.as_ref().map_or_default(|callee| callee.columns());
+        let wants_one_record = matches!(wanted.as_slice(), [(_, only)] if only.sql.record().is_some());
         let piece = match frame.callee.as_ref().map(|callee| &callee.result) {
             Some(DeclarationType::Value(result_type)) => vec![self.result_of(columns, result_type)?],
             // The query of a function in SQL may return its rows as one column.
-            _ if let ([row], 2..) = (columns.as_slice(), wanted.len())
+            _ if let ([row], 1..) = (columns.as_slice(), wanted.len())
+                && !wants_one_record
                 && let Some((_, fields)) = row.fields() =>
             {
                 self.convert_row(fields, wanted.iter().map(|(_, field)| field))?

@@ -118,6 +118,10 @@ impl Session {
             Statement::Listen(change) => Box::pin(self.listen(change)).await,
             Statement::Notify { channel, payload } => self.notify(channel, payload),
             Statement::DiscardAll => self.discard_all(),
+            Statement::DiscardSequences => {
+                self.gateway.sequences.end_session(self.pid);
+                Ok(done("DISCARD SEQUENCES"))
+            }
             Statement::Prepare { name, types, statement, body } => {
                 let mut known: Vec<_> = types.iter().cloned().map(Some).collect();
                 let statement = match body {
@@ -158,6 +162,7 @@ impl Session {
         self.cursors.close(None)?;
         self.settings().reset_all();
         self.gateway.locks.unlock_all(self.pid, 0);
+        self.gateway.sequences.end_session(self.pid);
         self.notifications.unlisten_all();
         Ok(done("DISCARD ALL"))
     }

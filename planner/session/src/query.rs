@@ -42,9 +42,10 @@ use meridian_planner_physical::query_source::QuerySource;
 use meridian_planner_physical::shuffle::await_statistics;
 use meridian_planner_physical::source::{ClusterSource, FragmentSource, NoSnapshotSource, ReadStamp};
 use meridian_planner_physical::table::analyze_tables;
+use meridian_planner_syntax::name::QualifiedName;
 use meridian_planner_syntax::statement::{QueryStatement, Statement};
 use meridian_planner_syntax::statements::writes::WriteSyntax;
-use meridian_planner_syntax::trees::parse_query_text;
+use meridian_planner_syntax::trees::{columns_query, parse_query_text};
 use meridian_planner_syntax::types::VARCHAR_LENGTH_MAX;
 use meridian_proto::sqlstate::{INTERNAL_ERROR, INVALID_TEXT_REPRESENTATION};
 use meridian_proto::{SqlType, TableId};
@@ -374,6 +375,17 @@ impl Session {
         let rows = self.start_plan(plan, None, cancel).await?;
         let rows = self.first_rows(rows, || self.lazy_start(query, parameters, catalog, &environment, cancel)).await?;
         Ok(StatementOutcome::Rows { columns, schema, rows, tag: RowCommand::Select })
+    }
+
+    /// Like [`Self::select_for_copy`], for some columns of a table. An empty list stands for all.
+    pub(crate) async fn select_columns_for_copy(
+        &mut self,
+        table: &QualifiedName,
+        columns: &[String],
+        cancel: &CancellationToken,
+    ) -> Result<StatementOutcome, SqlError> {
+        let query = QueryStatement::of_tree(columns_query(table, columns)?);
+        self.select_for_copy(&query, cancel).await
     }
 
     /// Like [`Self::select`], for COPY TO.

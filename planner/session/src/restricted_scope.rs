@@ -75,7 +75,7 @@ impl Session {
             Statement::Prepare { .. } => "execute PREPARE",
             Statement::Deallocate { .. } => "execute DEALLOCATE",
             Statement::Listen(_) => "execute LISTEN or UNLISTEN",
-            Statement::DiscardAll | Statement::DiscardTemporary => "execute DISCARD",
+            Statement::DiscardAll | Statement::DiscardSequences | Statement::DiscardTemporary => "execute DISCARD",
             _ => return Ok(()),
         };
         self.settings().check_unrestricted(action)

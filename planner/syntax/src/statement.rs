@@ -142,6 +142,7 @@ pub enum Statement {
         name: Option<String>,
     },
     DiscardAll,
+    DiscardSequences,
     DiscardTemporary,
     /// LISTEN, UNLISTEN.
     Listen(ListenChange),
@@ -246,6 +247,8 @@ pub struct CopyTo {
 
 #[derive(Clone, Debug)]
 pub enum CopySource {
+    /// The columns of a relation that COPY FROM takes, which are all but the generated ones.
+    Table(QualifiedName),
     Query(Arc<ast::Query>),
     /// A statement that writes, and returns rows.
     Write(Box<Statement>),

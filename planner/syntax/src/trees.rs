@@ -70,12 +70,31 @@ fn placeless_tokens(text: &str) -> Result<Vec<TokenWithSpan>, SqlError> {
 }
 
 /// The query for some columns of a table, or for all of them.
-pub(crate) fn columns_query(table: &QualifiedName, columns: &[String]) -> Result<Arc<ast::Query>, SqlError> {
-    let quote = |name: &String| format!("\"{}\"", name.replace('"', "\"\""));
-    let list = columns.iter().map(quote).collect::<Vec<_>>().join(", ");
-    let table = table.schema.iter().chain([&table.name]).map(quote).collect::<Vec<_>>().join(".");
+pub fn columns_query(table: &QualifiedName, columns: &[String]) -> Result<Arc<ast::Query>, SqlError> {
+    let list = quoted_list(columns);
+    let table = table.schema.iter().chain([&table.name]).map(|part| quote(part)).collect::<Vec<_>>().join(".");
     let text = format!("SELECT {} FROM {table}", if list.is_empty() { "*" } else { &list });
     parse_query(&text, &placeless_tokens(&text)?)
+}
+
+/// `WITH RECURSIVE name (columns) AS (body) SELECT columns FROM name`, which is the query of a recursive view.
+pub(crate) fn recursive_query(name: &str, columns: &[String], body: ast::Query) -> Result<Arc<ast::Query>, SqlError> {
+    let name = quote(name);
+    let list = quoted_list(columns);
+    let text = format!("WITH RECURSIVE {name} ({list}) AS (SELECT) SELECT {list} FROM {name}");
+    let mut query = Arc::unwrap_or_clone(parse_query(&text, &placeless_tokens(&text)?)?);
+
+    let with = query.with.as_mut().expect("the text begins with WITH");
+    *with.cte_tables[0].query = body;
+    Ok(Arc::new(query))
+}
+
+fn quoted_list(names: &[String]) -> String {
+    names.iter().map(|name| quote(name)).collect::<Vec<_>>().join(", ")
+}
+
+fn quote(name: &str) -> String {
+    format!("\"{}\"", name.replace('"', "\"\""))
 }
 
 #[cfg(test)]

@@ -7,7 +7,7 @@ use sqlparser::tokenizer::Token;
 use crate::tokens::TokenCursor;
 
 /// The words after CREATE [OR REPLACE] for objects that Meridian lacks.
-const OBJECTS: [&[&str]; 20] = [
+const OBJECTS: [&[&str]; 17] = [
     &["access", "method"],
     &["cast"],
     &["conversion"],
@@ -19,12 +19,9 @@ const OBJECTS: [&[&str]; 20] = [
     &["operator"],
     &["procedural", "language"],
     &["publication"],
-    &["recursive", "view"],
     &["rule"],
     &["server"],
     &["subscription"],
-    &["temp", "recursive", "view"],
-    &["temporary", "recursive", "view"],
     &["transform"],
     &["trusted"],
     &["user", "mapping", "for"],

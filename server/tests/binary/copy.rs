@@ -98,6 +98,21 @@ async fn rows_are_deleted_only_if_they_were_copied_out() {
 }
 
 #[tokio::test]
+async fn a_table_is_copied_out_without_its_generated_columns() {
+    let node = ServerNode::start();
+    let sql = node.connect().await;
+    sql.run("CREATE TABLE t (a int GENERATED ALWAYS AS IDENTITY, b int GENERATED ALWAYS AS (2 * c) STORED, c int)")
+        .await;
+    sql.run("INSERT INTO t (c) VALUES (5); CREATE VIEW v AS SELECT * FROM t").await;
+
+    for (source, expected) in [("t", "a,c\n1,5\n"), ("t (b)", "b\n10\n"), ("v", "a,b,c\n1,10,5\n")] {
+        let statement = format!("COPY {source} TO STDOUT (FORMAT csv, HEADER)");
+        let parts: Vec<_> = sql.client.copy_out(&statement).await.unwrap().try_collect().await.unwrap();
+        assert_eq!(parts.concat(), expected.as_bytes(), "{source}");
+    }
+}
+
+#[tokio::test]
 async fn volatile_functions_see_the_earlier_lines() {
     let node = ServerNode::start();
     let sql = node.connect().await;

@@ -276,7 +276,7 @@ impl Binder<'_> {
         } else if given.is_spread
             && let Some((place, array)) = placed.pop()
         {
-            if let Some(call) = self.with_whole_array(&function, &placed, &array)? {
+            if let Some(call) = self.with_whole_array(&function, &placed, &array, &instance.result)? {
                 return Ok(call);
             }
             placed.extend(elements_of(array)?.into_iter().map(|element| (place, element)));
@@ -303,14 +303,18 @@ impl Binder<'_> {
         })
     }
 
-    /// The expression that takes the array after VARIADIC as a whole, if its elements are not known while binding.
+    /// The expression that takes the array after VARIADIC as a whole, if it has no elements that are known now.
     fn with_whole_array(
         &mut self,
         function: &FunctionOverload,
         before: &[(usize, BoundExpr)],
         array: &BoundExpr,
+        result: &ExprType,
     ) -> Result<Option<BoundExpr>> {
-        if matches!(array.node, ExprKind::Array(_) | ExprKind::Constant(_)) && !array.is_null() {
+        let is_null = array.is_null();
+        let is_known = matches!(array.node, ExprKind::Array(_) | ExprKind::Constant(_)) && !is_null;
+        let is_empty = is_known && elements_of(array.clone())?.is_empty();
+        if is_known && !is_empty {
             return Ok(None);
         }
 
@@ -321,6 +325,12 @@ impl Binder<'_> {
             ("json_extract_path" | "jsonb_extract_path", [(_, json)]) => self.operate("#>", json.clone(), array),
             ("json_extract_path_text" | "jsonb_extract_path_text", [(_, json)]) => {
                 self.operate("#>>", json.clone(), array)
+            }
+            ("num_nulls" | "num_nonnulls", []) if is_null || is_empty => self.built_in("cardinality", vec![array]),
+            ("format", [(_, template)]) if is_null => self.built_in("format", vec![template.clone()]),
+            (name, []) if is_empty && matches!(result, ExprType::Packed(_)) => self.built_in(name, Vec::new()),
+            (_, []) if is_null && matches!(result, ExprType::Json | ExprType::Jsonb | ExprType::Packed(_)) => {
+                self.implicit(null(), result)
             }
             _ => return Ok(None),
         };

@@ -6,7 +6,7 @@ use meridian_planner_base::error::SqlError;
 use meridian_planner_syntax::routines::qualified;
 use meridian_planner_syntax::types::{collation_name, is_bytewise};
 use meridian_proto::collation::Collation;
-use meridian_proto::sqlstate::DATATYPE_MISMATCH;
+use meridian_proto::sqlstate::{DATATYPE_MISMATCH, UNDEFINED_FUNCTION};
 use sqlparser::ast;
 
 use super::Binder;
@@ -38,6 +38,16 @@ impl Binder<'_> {
         }
         let collation = self.catalog.collation(&name).map_err(|error| error.at(place_of_name(written)))?;
         Ok(collated(value, collation))
+    }
+
+    /// The key of `USING ~<~`, which is a string with the collation C.
+    pub(super) fn in_byte_order(&self, value: BoundExpr) -> Result<BoundExpr> {
+        if !value.value_type.is_string() {
+            let message = format!("operator does not exist: {0} ~<~ {0}", value.value_type);
+            return Err(SqlError::new(UNDEFINED_FUNCTION, message).at(value.place));
+        }
+        let name = collation_name(&ast::ObjectName::from(ast::Ident::with_quote('"', "C")))?;
+        Ok(collated(value, self.catalog.collation(&name)?))
     }
 
     /// Whether two sort keys differ at most by a COLLATE that changes no order.

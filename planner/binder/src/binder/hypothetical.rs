@@ -12,7 +12,7 @@ use sqlparser::ast;
 use super::Binder;
 use super::calls::named;
 use super::errors::syntax;
-use super::sort_keys::order_of;
+use super::sort_keys::{order_of, uses_byte_order};
 use crate::Result;
 use crate::tree::BoundExpr;
 
@@ -82,6 +82,7 @@ fn spelled_out(definition: &str, call: &ast::Function) -> Result<String> {
     for ((item, key), value) in call.within_group.iter().zip(&keys).zip(&values) {
         let order = order_of((), item)?;
         let sign = if order.is_descending { ">" } else { "<" };
+        let sign = if uses_byte_order(item) { format!("~{sign}~") } else { sign.to_owned() };
         let (null, other) = if order.nulls_first { (key, value) } else { (value, key) };
         let is_less = format!("(({key}) {sign} ({value}) OR ({null}) IS NULL AND ({other}) IS NOT NULL)");
         before.push([peers.as_slice(), &[is_less]].concat().join(" AND "));

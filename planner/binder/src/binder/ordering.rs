@@ -9,7 +9,7 @@ use super::Binder;
 use super::clause::ClauseKind;
 use super::errors::{foreign_syntax, place_of, syntax};
 use super::literals::integer;
-use super::sort_keys::order_of;
+use super::sort_keys::{order_of, uses_byte_order};
 use crate::Result;
 use crate::tree::{BoundDistinct, BoundExpr, OrderKey};
 use crate::types::ExprType;
@@ -73,7 +73,15 @@ impl Binder<'_> {
             Some(OrderByKind::All(_)) => return Err(foreign_syntax(&"ORDER BY ALL")),
         };
         for item in items {
-            let order = order_of(self.sort_target(&item.expr)?, item)?;
+            let mut target = self.sort_target(&item.expr)?;
+            if uses_byte_order(item) {
+                let value = self.level().query.targets[target].clone();
+                let value = self.in_byte_order(value)?;
+                let level = self.level();
+                target = level.target_index.find_or_push(&mut level.query.targets, value);
+            }
+
+            let order = order_of(target, item)?;
             let known = &mut self.level().query.order;
             known.extend(known.iter().all(|earlier| earlier.by != order.by).then_some(order));
         }
@@ -82,7 +90,12 @@ impl Binder<'_> {
 
     /// The order within an aggregate or a window, where names and numbers never mean targets.
     pub(super) fn orders(&mut self, items: &[ast::OrderByExpr]) -> Result<Vec<OrderKey<BoundExpr>>> {
-        items.iter().map(|item| order_of(self.expr(&item.expr).and_then(|key| self.known(key))?, item)).collect()
+        let bind = |item: &ast::OrderByExpr| {
+            let key = self.expr(&item.expr)?;
+            let key = self.known(key)?;
+            order_of(if uses_byte_order(item) { self.in_byte_order(key)? } else { key }, item)
+        };
+        items.iter().map(bind).collect()
     }
 
     /// Must follow [`Self::order_by`], whose first keys must be those of DISTINCT ON.

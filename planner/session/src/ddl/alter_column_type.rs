@@ -9,9 +9,10 @@ use meridian_planner_catalog::statement_catalog::StatementCatalog;
 use meridian_planner_logical::plan::AssignmentContext;
 use meridian_planner_logical::row_expressions::loose_columns;
 use meridian_planner_syntax::name::ident;
-use meridian_planner_syntax::statements::alter_table::{NewType, TableAction};
+use meridian_planner_syntax::statements::alter_table::{IdentityChange, NewType, TableAction};
+use meridian_planner_syntax::statements::sequences::SequenceChange;
 use meridian_proto::catalog::Table;
-use meridian_proto::constraint::{Constraint, ConstraintKind};
+use meridian_proto::constraint::{Constraint, ConstraintKind, GeneratedKind};
 use meridian_proto::object::ObjectKind;
 use meridian_proto::schema::Column;
 use meridian_proto::sqlstate::DATATYPE_MISMATCH;
@@ -54,7 +55,25 @@ impl DdlExecutor<'_> {
             return Ok(());
         }
         self.check_dependents(id, &retyped).await?;
-        Box::pin(self.replace_columns(id, &retyped, cancel)).await
+        Box::pin(self.replace_columns(id, &retyped, cancel)).await?;
+        Box::pin(self.retype_identities(id, &retyped)).await
+    }
+
+    /// Gives the sequence of an identity column the column's new type. It would otherwise end at the old type's limit.
+    async fn retype_identities(&mut self, id: TableId, retyped: &[RetypedColumn]) -> Result<(), SqlError> {
+        for RetypedColumn { old, new, .. } in retyped {
+            let is_integer = matches!(new.sql_type, SqlType::Int2 | SqlType::Int4 | SqlType::Int8);
+            if !is_integer || old.sql_type == new.sql_type {
+                continue;
+            }
+
+            let (table, catalog) = self.session.definition(id).await?;
+            if matches!(table.generated(new.id), Some(GeneratedKind::Identity { .. })) {
+                let change = IdentityChange::Options(SequenceChange::of_type(new.sql_type.clone()));
+                self.alter_identity(table, &new.name, &change, &catalog).await?;
+            }
+        }
+        Ok(())
     }
 
     /// Fills a further column for each column that needs new values.

@@ -193,6 +193,12 @@ impl DmlExecutor<'_> {
         let none: &[ScalarValue] = &[];
         let outcome = match &copy.source {
             CopySource::Write(write) => Box::pin(self.session.run_statement(write, none, cancel)).await?,
+            CopySource::Table(name) => {
+                let snapshot = Box::pin(self.session.statement_snapshot(cancel)).await?;
+                let table = self.session.statement_catalog(&snapshot).resolve(name);
+                let columns = table.as_deref().map_or_default(columns_to_list);
+                Box::pin(self.session.select_columns_for_copy(name, &columns, cancel)).await?
+            }
             CopySource::Query(query) => {
                 Box::pin(self.session.select_for_copy(&QueryStatement::of_tree(Arc::clone(query)), cancel)).await?
             }
@@ -203,6 +209,13 @@ impl DmlExecutor<'_> {
         self.note_uncopied_columns("FORCE_QUOTE", &options.force_quote, is_copied);
         Ok(StatementOutcome::CopyOut { options, parquet: copy.file.parquet, columns, rows })
     }
+}
+
+/// The columns that are not generated, if the table has others. An empty list stands for all columns.
+fn columns_to_list(table: &Table) -> Vec<String> {
+    let shown = table.schema.columns.iter().filter(|column| !column.is_hidden());
+    let (plain, generated): (Vec<_>, Vec<_>) = shown.partition(|column| why_generated(table, column, true).is_none());
+    if generated.is_empty() { Vec::new() } else { plain.into_iter().map(|column| column.name.clone()).collect() }
 }
 
 /// The condition of COPY FROM ... WHERE; `None` without one.

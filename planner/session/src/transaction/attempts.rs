@@ -157,6 +157,7 @@ impl Session {
             | Statement::Database(_)
             | Statement::Deallocate { .. }
             | Statement::DiscardAll
+            | Statement::DiscardSequences
             | Statement::Execute(_)
             | Statement::Explain { .. }
             | Statement::Fetch { .. }

@@ -45,7 +45,14 @@ pub(crate) fn parse_copy(cursor: &mut TokenCursor) -> Result<Statement, SqlError
         return Err(SqlError::new(SYNTAX_ERROR, "WHERE clause not allowed with COPY TO"));
     }
     cursor.expect_end()?;
-    let source = CopySource::Query(columns_query(&QualifiedName { schema, name }, &columns)?);
+
+    // Parquet names its columns, so a reader can skip the generated ones.
+    let table = QualifiedName { schema, name };
+    let source = if columns.is_empty() && file.parquet.is_none() {
+        CopySource::Table(table)
+    } else {
+        CopySource::Query(columns_query(&table, &columns)?)
+    };
     Ok(Statement::CopyTo(CopyTo { source, file, options }.into()))
 }
 

@@ -18,6 +18,12 @@ use crate::tokens::TokenCursor;
 use crate::trees::parse_expression;
 
 impl SequenceChange {
+    /// `AS type`
+    #[must_use]
+    pub fn of_type(sql_type: SqlType) -> Self {
+        Self { sql_type: Some(sql_type), ..Self::default() }
+    }
+
     /// A new sequence, of this type unless the options name another.
     pub fn create(&self, sql_type: &SqlType) -> Result<Sequence, SqlError> {
         with_options(of_type(self.sql_type.as_ref().unwrap_or(sql_type))?, &self.options)

@@ -1,5 +1,7 @@
 //! Parses CREATE VIEW, and the options of views.
 
+use std::sync::Arc;
+
 use meridian_planner_base::error::SqlError;
 use meridian_proto::object::ViewOptions;
 use meridian_proto::sqlstate::SYNTAX_ERROR;
@@ -15,7 +17,7 @@ use crate::parts::objects::{CreateObject, NewObject};
 use crate::parts::table_changes::{OptionChange, TableAction, TableChange};
 use crate::statement::Statement;
 use crate::tokens::TokenCursor;
-use crate::trees::parse_query;
+use crate::trees::{parse_query, recursive_query};
 
 const INVOKER: &str = "security_invoker";
 const BARRIER: &str = "security_barrier";
@@ -23,12 +25,13 @@ const CHECK_OPTION: &str = "check_option";
 
 struct ViewModifiers {
     is_temporary: bool,
+    is_recursive: bool,
     /// The options for SECURE and SQL SECURITY INVOKER in an old routine. Ignoring those would expose rows.
     options: Vec<StorageParameter>,
 }
 
-/// `CREATE [OR REPLACE] [TEMPORARY] VIEW name [(columns)] [WITH (options)] AS query [WITH CHECK OPTION]`; `None` for
-/// any other CREATE.
+/// `CREATE [OR REPLACE] [TEMPORARY] [RECURSIVE] VIEW name [(columns)] [WITH (options)] AS query [WITH CHECK OPTION]`;
+/// `None` for any other CREATE.
 pub(crate) fn create_view(start: &TokenCursor) -> Result<Option<Statement>, SqlError> {
     let cursor = &mut TokenCursor::new(start.text, start.rest());
     cursor.skip(1);
@@ -42,6 +45,9 @@ pub(crate) fn create_view(start: &TokenCursor) -> Result<Option<Statement>, SqlE
     }
     let copies_grants = cursor.eat_words(&["copy", "grants"]);
     let columns = column_names(cursor)?;
+    if modifiers.is_recursive && columns.is_empty() {
+        return Err(cursor.error());
+    }
     // A replaced view always keeps its grants.
     ignore(&[(copies_grants || cursor.eat_words(&["copy", "grants"]), "COPY GRANTS")]);
     let mut written = if cursor.eat_word("with") { option_list(cursor)? } else { Vec::new() };
@@ -54,7 +60,10 @@ pub(crate) fn create_view(start: &TokenCursor) -> Result<Option<Statement>, SqlE
     }
     cursor.expect_word("as")?;
     let (tokens, check_option) = split_check_option(cursor.rest());
-    let query = parse_query(cursor.text, tokens)?;
+    let mut query = parse_query(cursor.text, tokens)?;
+    if modifiers.is_recursive {
+        query = recursive_query(&name, &columns, Arc::unwrap_or_clone(query))?;
+    }
     written.extend(check_option);
     let options = changed_options(&ViewOptions::default(), &assignments(written)?);
     let (name, kind) =
@@ -67,7 +76,7 @@ fn view_modifiers(cursor: &mut TokenCursor) -> Option<ViewModifiers> {
     let enabled = |name: &str| StorageParameter { namespace: None, name: name.to_owned(), value: None };
     let (mut options, mut is_temporary) = (Vec::new(), false);
     let (mut has_scope, mut has_algorithm, mut has_security) = (false, false, false);
-    while !cursor.eat_word("view") {
+    while !cursor.is_word("view") && !cursor.is_word("recursive") {
         if cursor.eat_word("temp") || cursor.eat_word("temporary") {
             if is_temporary {
                 SyntaxExtension::ClauseOrder.note();
@@ -90,11 +99,14 @@ fn view_modifiers(cursor: &mut TokenCursor) -> Option<ViewModifiers> {
             return None;
         }
     }
+    let is_recursive = cursor.eat_word("recursive");
+    cursor.expect_word("view").ok()?;
+
     if has_algorithm || has_security {
         SyntaxExtension::IdleClause.note();
     }
     ignore(&[(has_algorithm, "ALGORITHM"), (has_security, "SQL SECURITY DEFINER")]);
-    (is_temporary || !has_scope || is_legacy()).then_some(ViewModifiers { is_temporary, options })
+    (is_temporary || !has_scope || is_legacy()).then_some(ViewModifiers { is_temporary, is_recursive, options })
 }
 
 fn is_of_views(option: &StorageParameter) -> bool {
