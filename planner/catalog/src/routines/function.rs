@@ -140,8 +140,11 @@ pub(crate) fn described(callee: Arc<ResolvedRoutine>, enums: &EnumTypes) -> Func
             TypePattern::Row(fields.iter().map(|(name, field)| (name.clone(), pattern(field))).collect())
         }
         DeclarationType::Row(fields) => {
-            let fields =
-                fields.iter().map(|(name, field_type)| BoundField::new(name, result_type(field_type, enums))).collect();
+            let fields = fields.iter().map(|(name, field_type)| {
+                let collation = field_type.bound(name, enums).collation;
+                BoundField::new(name, result_type(field_type, enums)).with_collation(&collation)
+            });
+            let fields = fields.collect();
             // Without OUT parameters, the row is that of a relation. Views of it must follow that relation's columns.
             let relation = routine.returns.as_deref().filter(|_| callee.outputs().next().is_none());
             let name = relation.and_then(|name| QualifiedName::parse(name).ok());
