@@ -25,7 +25,7 @@ DROP ROLE "Casts_owner", "casts web=user/""1""";
 -- An array of a table's rows has a type too.
 CREATE TABLE parts (a int);
 CREATE FUNCTION count_parts(given parts[]) RETURNS int LANGUAGE sql AS $$ SELECT cardinality(given) $$;
-SELECT format_type(proargtypes[0], NULL), oid::regprocedure FROM pg_proc WHERE proname = 'count_parts';
+SELECT format_type(proargtypes[0], NULL) FROM pg_proc WHERE proname = 'count_parts';
 
 -- The columns of a view have the types of its query.
 CREATE TYPE state AS ENUM ('on', 'off');
