@@ -32,6 +32,7 @@ mod policies;
 mod alter_table;
 mod adopt_index;
 mod enum_labels;
+mod sequence_limits;
 mod alter_object;
 mod schemas;
 mod validate_constraints;

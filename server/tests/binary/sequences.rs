@@ -41,3 +41,18 @@ async fn ranges_grow_with_use_and_concurrent_sessions_skip_no_value() {
     assert_eq!(sql.one("SELECT last_value BETWEEN 4033 AND 4500 FROM t_id_seq").await, "t");
     assert_eq!(sql.one("SELECT last_value <= 1032 FROM small_id_seq").await, "t");
 }
+
+/// PostgreSQL rejects a limit below the last value. Here that value is not known, since gateways reserve values.
+#[tokio::test]
+async fn a_limit_that_is_narrowed_and_widened_again_repeats_no_value() {
+    let node = ServerNode::start();
+    let sql = node.connect().await;
+    for (name, sign, limit) in [("rising", 1, "MAXVALUE"), ("falling", -1, "MINVALUE")] {
+        sql.run(&format!("CREATE SEQUENCE {name} INCREMENT {sign}")).await;
+        sql.run(&format!("SELECT nextval('{name}') FROM generate_series(1, 100)")).await;
+        for distance in [50, 20, 70, 1_000_000] {
+            sql.run(&format!("ALTER SEQUENCE {name} {limit} {}", sign * distance)).await;
+        }
+        assert_eq!(sql.one(&format!("SELECT abs(nextval('{name}')) > 100")).await, "t", "{name}");
+    }
+}

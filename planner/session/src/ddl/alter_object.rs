@@ -112,6 +112,7 @@ impl DdlExecutor<'_> {
                 if let Some(next) = self.resumed_value(object.oid, &sequence) {
                     return self.restart_sequence(object, Sequence { next: Some(next), ..sequence }, catalog).await;
                 }
+                self.keep_cut_position(object.oid, &sequence).await?;
                 self.queue_altered(SchemaObject { kind: ObjectKind::Sequence(sequence), ..object.clone() })
             }
             (ObjectChange::AddLabel { label, if_not_exists, .. }, ObjectKind::Enum(labels))
@@ -129,14 +130,6 @@ impl DdlExecutor<'_> {
             }
             _ => Err(SqlError::new(WRONG_OBJECT_TYPE, format!("\"{}\" is another kind of object", object.name))),
         }
-    }
-
-    /// Asks the stored sequence for [`value_after_end`], since one that the transaction has altered has no position.
-    fn resumed_value(&self, oid: u32, now: &Sequence) -> Option<i64> {
-        let view = self.session.gateway.cluster.catalog.current();
-        let stored = view.objects().find(|object| object.oid == oid)?;
-        let ObjectKind::Sequence(was) = &stored.kind else { return None };
-        value_after_end(was, now)
     }
 
     /// Keeps an object's new definition for the commit. A sequence goes on from where it is.
@@ -226,20 +219,6 @@ impl DdlExecutor<'_> {
         Self::check_new_owners(std::slice::from_ref(&command), catalog)?;
         self.session.queue_ddl(command)
     }
-}
-
-/// The value with which an exhausted sequence goes on, if its new limits leave room for one.
-fn value_after_end(was: &Sequence, now: &Sequence) -> Option<i64> {
-    if was.next.is_some() || was.increment.signum() != now.increment.signum() {
-        return None;
-    }
-
-    // An exhausted sequence does not store its last value. This is its first step beyond the old limit.
-    let start = i128::from(was.start);
-    let step = i128::from(was.increment);
-    let limit = i128::from(if step > 0 { was.max } else { was.min });
-    let next = i64::try_from(start + ((limit - start) / step + 1) * step).ok()?;
-    (now.min..=now.max).contains(&next).then_some(next)
 }
 
 fn place_of_label(labels: &[String], beside: Option<&(String, bool)>) -> Result<usize, SqlError> {
