@@ -104,7 +104,7 @@ struct MissingFeature {
 
 pub const INSTEAD_OF_TEXT_SEARCH: &str = "Search with LIKE, ILIKE or a regular expression.";
 
-const FEATURES: [MissingFeature; 6] = [
+const FEATURES: [MissingFeature; 7] = [
     MissingFeature {
         name: "pgcrypto",
         extensions: "",
@@ -138,6 +138,13 @@ const FEATURES: [MissingFeature; 6] = [
             st_geomfromtext st_intersects st_makeline st_makepoint st_point st_setsrid st_transform st_within st_x st_y",
         types: "box2d box3d geography geometry raster",
         instead: "Store coordinates in columns of double precision, or shapes as GeoJSON in jsonb.",
+    },
+    MissingFeature {
+        name: "pgvector",
+        extensions: "vector vectorscale",
+        functions: "cosine_distance inner_product l1_distance l2_distance l2_normalize vector_dims vector_norm",
+        types: "halfvec sparsevec vector",
+        instead: "Store an embedding as real[]. Meridian has no search for the nearest neighbours.",
     },
     MissingFeature {
         name: "ltree",

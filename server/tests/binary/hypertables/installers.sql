@@ -13,6 +13,10 @@ CREATE EXTENSION postgis;
 --> error 0A000
 CREATE TABLE places (spot geometry(Point, 4326));
 --> error 0A000
+CREATE TABLE documents (embedding vector(3));
+--> error 0A000
+SELECT '[1,2]'::vector;
+--> error 0A000
 SELECT 'a.b'::ltree;
 --> error 0A000
 SELECT st_makepoint(1, 2);
@@ -21,6 +25,10 @@ CREATE TABLE bookings (room int, during tstzrange, EXCLUDE USING gist (room WITH
 --> error 0A000
 CREATE DOMAIN ltree AS text;
 CREATE TABLE paths (path ltree);
+CREATE TABLE documents (embedding vector(3));
+--> error 0A000
+SELECT '[1,2]'::vector;
+--> error 0A000
 SELECT 'a.b'::ltree;
 --> a.b
 
