@@ -471,7 +471,12 @@ impl BoundExpr {
         };
         sources.retain(|source| source.value_type.is_collatable());
         if sources.is_empty() {
-            return self.value_type.collation();
+            return match &self.node {
+                ExprKind::Call(call) if let Some(collation) = &call.function.result_collation => {
+                    DerivedCollation::declared(Some(Arc::clone(collation)))
+                }
+                _ => self.value_type.collation(),
+            };
         }
         // The binder has rejected COLLATE clauses that disagree.
         DerivedCollation::combined(sources.into_iter().map(|source| &source.collation)).unwrap_or_default()

@@ -100,6 +100,7 @@ impl Binder<'_> {
             }],
             result: pattern,
             result_name: None,
+            result_collation: None,
             returns_set: false,
             volatility: body.targets.iter().map(BoundExpr::volatility).fold(Volatility::Immutable, Volatility::max),
             is_extension: false,

@@ -7,6 +7,7 @@ use std::sync::{Arc, OnceLock};
 use sqlparser::ast;
 
 use meridian_planner_syntax::name::QualifiedName;
+use meridian_proto::collation::Collation;
 use meridian_proto::packed::PackedType;
 
 use crate::types::DomainType;
@@ -25,6 +26,8 @@ pub struct FunctionOverload {
     pub result: TypePattern,
     /// The name of the result's column in FROM, if it is not the alias.
     pub result_name: Option<String>,
+    /// The collation of a domain that the function returns. That of any argument overrides it.
+    pub result_collation: Option<Arc<Collation>>,
     pub returns_set: bool,
     pub volatility: Volatility,
     /// Whether PostgreSQL and TimescaleDB lack this overload.

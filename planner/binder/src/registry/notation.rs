@@ -95,6 +95,7 @@ impl Overload {
                 parameters: parameters.map(|text| parameter(text, binding)).collect::<Option<_>>()?,
                 result: pattern(result, binding)?,
                 result_name: result_name.map(str::to_owned),
+                result_collation: None,
                 returns_set: self.returns_set,
                 volatility: Volatility::Immutable,
                 is_extension: false,

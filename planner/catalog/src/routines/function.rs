@@ -152,6 +152,10 @@ pub(crate) fn described(callee: Arc<ResolvedRoutine>, enums: &EnumTypes) -> Func
         }
         _ => pattern(&columns[0].1),
     };
+    let result_collation = match &callee.result {
+        DeclarationType::Value(declared) if declared.name.is_some() => declared.collation.clone(),
+        _ => None,
+    };
     let transition =
         routine.aggregate.as_deref().zip(callee.state.as_ref()).map(|(options, state)| AggregateTransition {
             state: pattern(state),
@@ -169,6 +173,7 @@ pub(crate) fn described(callee: Arc<ResolvedRoutine>, enums: &EnumTypes) -> Func
             _ => FunctionKind::Scalar,
         },
         parameters: parameters.collect(),
+        result_collation,
         result_name: columns.into_iter().next().filter(|_| !is_row(&callee)).and_then(|(name, _)| name),
         result,
         returns_set: routine.returns_set,

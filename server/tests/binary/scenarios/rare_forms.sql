@@ -31,6 +31,17 @@ CREATE FUNCTION site_named(name text) RETURNS sites LANGUAGE sql AS 'SELECT name
 SELECT * FROM all_sites() ORDER BY name;
 SELECT * FROM site_of('a') UNION ALL SELECT * FROM site_named('b') ORDER BY 1;
 
+-- A result has the collation of its domain, unless an argument has one.
+CREATE DOMAIN site_name AS text COLLATE "en-x-icu";
+CREATE FUNCTION nth_name(n int) RETURNS site_name LANGUAGE sql AS $$SELECT (ARRAY['Zoo', 'apple'])[n]::site_name$$;
+CREATE FUNCTION both_names() RETURNS SETOF site_name LANGUAGE plpgsql AS
+    $$BEGIN RETURN NEXT 'Zoo'; RETURN NEXT 'apple'; END$$;
+CREATE FUNCTION as_name(given text) RETURNS site_name LANGUAGE sql AS 'SELECT given::site_name';
+SELECT nth_name(n) FROM generate_series(1, 2) n ORDER BY 1;
+SELECT min(name), max(name) FROM both_names() name;
+SELECT both_names() ORDER BY 1;
+SELECT as_name(given COLLATE "C") FROM (VALUES ('apple'), ('Zoo')) v (given) ORDER BY 1;
+
 -- The functions behind the operators of ranges and multiranges.
 CREATE TABLE spans (id int, a int4range, b int4range);
 INSERT INTO spans VALUES (1, '[1,5)', '[1,3)'), (2, '[1,3)', '[3,9)'), (3, '[4,6)', '[1,4)'), (4, '[2,4)', '[1,9)'),
