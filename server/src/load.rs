@@ -58,10 +58,9 @@ async fn load(args: &LoadArgs) -> Result<(), CommandFailure> {
         lock_files(client, &groups).await?;
     }
 
-    let mut equal_files = EqualFiles::default();
     let common_keys = common_keys(&args.files);
     for FileGroup { table, paths } in groups {
-        let inputs = open_files(&table, &paths, args, &common_keys, &mut equal_files)?;
+        let inputs = open_files(&paths, args, &common_keys)?;
         let (points, inputs): (Vec<_>, Vec<_>) =
             inputs.into_iter().partition(|input| input.has_line_protocol(&options));
         for input in points {
@@ -79,13 +78,8 @@ async fn load(args: &LoadArgs) -> Result<(), CommandFailure> {
     Ok(())
 }
 
-fn open_files(
-    table: &str,
-    paths: &[PathBuf],
-    args: &LoadArgs,
-    common_keys: &[PathKey],
-    equal_files: &mut EqualFiles,
-) -> Result<Vec<InputFile>, CommandFailure> {
+fn open_files(paths: &[PathBuf], args: &LoadArgs, common_keys: &[PathKey]) -> Result<Vec<InputFile>, CommandFailure> {
+    let mut equal_files = EqualFiles::default();
     let mut inputs = Vec::new();
     for path in paths {
         let mut input = InputFile::open(path, path.display().to_string(), Arc::default()).map_err(failed)?;
@@ -93,7 +87,7 @@ fn open_files(
             input.keys = PathKey::of_path(&input.name);
             common_keys.clone_into(&mut input.common_keys);
         }
-        equal_files.identify(table, path, &mut input);
+        equal_files.identify(path, &mut input);
         inputs.push(input);
     }
     Ok(inputs)

@@ -49,7 +49,7 @@ mod tests;
 
 pub use clock_changes::{ClockChanges, EarlierRows};
 pub use file::LoadFile;
-pub use input::{FilePrefix, InputFile};
+pub use input::{FileContents, FilePrefix, InputFile};
 pub use options::{AllowedLoss, ClockChoice, EpochUnit, LoadOptions, TextDialect, parse_zone};
 pub use row_hashes::{RowHashes, RowOverlap};
 pub use rows::{FileCopy, write_escaped};

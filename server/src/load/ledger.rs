@@ -4,7 +4,7 @@
 use std::collections::{BTreeSet, HashMap, HashSet};
 
 use meridian_planner::SqlError;
-use meridian_planner_files::load::{FileCopy, InputFile, RowHashes};
+use meridian_planner_files::load::{FileContents, FileCopy, InputFile, RowHashes};
 use meridian_planner_files::path_keys::PathKey;
 use tokio_postgres::Client;
 
@@ -16,7 +16,7 @@ use crate::import::connection::literal;
 const NAME: &str = "SELECT format('%I.%I', coalesce(current_schema(), 'public'), '_loaded_by_' || current_user)";
 const FIRST_COLUMNS: &str = "table_oid bigint, hash text, file text, loaded_at timestamptz";
 /// The columns that version 0.3.0 has not made.
-const LATER_COLUMNS: [&str; 7] = [
+const LATER_COLUMNS: [&str; 9] = [
     "table_name text",
     "size_bytes bigint",
     "row_count bigint",
@@ -24,9 +24,11 @@ const LATER_COLUMNS: [&str; 7] = [
     "path text",
     "flags text",
     "column_names text",
+    "contents_hash text",
+    "contents_bytes bigint",
 ];
 const HAS_LATER_COLUMNS: &str =
-    "SELECT count(*) > 0 FROM pg_attribute WHERE attrelid = to_regclass($1::text) AND attname = 'column_names'";
+    "SELECT count(*) > 0 FROM pg_attribute WHERE attrelid = to_regclass($1::text) AND attname = 'contents_bytes'";
 /// Hex digits of the hash with which an identity begins.
 const HASH_DIGITS: usize = 32;
 
@@ -54,6 +56,8 @@ struct LedgerEntry {
     flags: Option<KeptFlags>,
     /// The columns that it has filled. Version 0.3.0 has noted none.
     column_names: Option<Vec<String>>,
+    /// The contents of a compressed file. Version 0.3.0 has noted none.
+    contents: Option<FileContents>,
 }
 
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -111,7 +115,8 @@ impl Ledger {
         let Self { name, table, entries, .. } = self;
         let query = format!(
             "SELECT table_oid = {table}::regclass::oid::bigint, coalesce(table_name = {table}::regclass::text, false),
-                hash, file, size_bytes, row_count, row_hashes, path, flags, column_names FROM {name} ORDER BY loaded_at"
+                hash, file, size_bytes, row_count, row_hashes, path, flags, column_names, contents_hash, contents_bytes
+             FROM {name} ORDER BY loaded_at"
         );
         for row in client.query(&query, &[]).await? {
             let origin = match (row.get(0), row.get(1)) {
@@ -122,6 +127,7 @@ impl Ledger {
             let count = |column: usize| row.get::<_, Option<i64>>(column).map(i64::unsigned_abs);
             let size = count(4).zip(count(5));
             let row_hashes = row.get::<_, Option<&str>>(6).and_then(|text| text.parse().ok());
+            let contents = row.get::<_, Option<String>>(10).zip(count(11));
             entries.push(LedgerEntry {
                 origin,
                 identity: row.get(2),
@@ -131,6 +137,7 @@ impl Ledger {
                 row_hashes,
                 flags: row.get::<_, Option<&str>>(8).and_then(|text| serde_json::from_str(text).ok()),
                 column_names: row.get::<_, Option<&str>>(9).and_then(|text| serde_json::from_str(text).ok()),
+                contents: contents.map(|(hash, size_bytes)| FileContents { hash, size_bytes }),
             });
         }
         Ok(())
@@ -180,6 +187,7 @@ impl Ledger {
         client: &Client,
         copy: &FileCopy,
         row_hashes: Option<RowHashes>,
+        contents: Option<FileContents>,
     ) -> Result<(), tokio_postgres::Error> {
         let Self { name, table, flags, entries } = self;
         let input = &copy.file.input;
@@ -191,10 +199,15 @@ impl Ledger {
         let flags = literal(&serde_json::json!(flags).to_string());
         let column_names: Vec<_> = copy.columns().map(|column| &column.name).collect();
         let column_names = literal(&serde_json::json!(column_names).to_string());
-        let contents = format!("{}, {}, {row_hashes}, {flags}, {column_names}", input.size_bytes, copy.file.row_count);
-        let values = format!("{table}::regclass::oid::bigint, {file}, now(), {table}::regclass::text, {contents}");
+        let rows = format!("{}, {}, {row_hashes}, {flags}, {column_names}", input.size_bytes, copy.file.row_count);
+        let contents = match contents {
+            Some(FileContents { hash, size_bytes }) => format!("{}, {size_bytes}", literal(&hash)),
+            None => "NULL, NULL".to_owned(),
+        };
+        let values =
+            format!("{table}::regclass::oid::bigint, {file}, now(), {table}::regclass::text, {rows}, {contents}");
         let columns = "table_oid, hash, file, path, loaded_at, table_name, size_bytes, row_count, row_hashes, flags, \
-            column_names";
+            column_names, contents_hash, contents_bytes";
         client.batch_execute(&format!("INSERT INTO {name} ({columns}) VALUES ({values})")).await
     }
 
@@ -241,23 +254,32 @@ impl Ledger {
         fn keys_of(identity: &str) -> Option<&str> {
             identity.split_once('/').map(|(_, keys)| keys)
         }
-        let size_of = |entry: &LedgerEntry| {
-            let (size_bytes, row_count) = entry.size?;
-            let fits = keys_of(&entry.identity) == keys_of(&input.identity);
-            (fits && row_count > 0).then_some(size_bytes)
+        // An entry of the same bytes is a file of its own, as `EqualFiles` has numbered them.
+        let may_be_start = |entry: &&LedgerEntry| {
+            let has_same_bytes = entry.identity.get(..HASH_DIGITS) == input.identity.get(..HASH_DIGITS);
+            let has_rows = entry.row_count().is_some_and(|row_count| row_count > 0);
+            has_rows && !has_same_bytes && keys_of(&entry.identity) == keys_of(&input.identity)
         };
-        let sizes: BTreeSet<_> = self.entries.iter().filter_map(size_of).collect();
+        let candidates = || self.entries.iter().filter(may_be_start);
+        let sizes: BTreeSet<_> = candidates().flat_map(LedgerEntry::forms).map(|(_, size_bytes)| size_bytes).collect();
         let prefixes = input.prefixes(&sizes)?;
 
-        let starts = self.entries.iter().filter_map(|entry| {
-            let prefix = prefixes.get(entry.identity.get(..HASH_DIGITS)?)?;
-            size_of(entry).map(|_| (entry, prefix.is_cut))
+        let starts = candidates().filter_map(|entry| {
+            let prefix = entry.forms().find_map(|(hash, _)| prefixes.get(hash))?;
+            Some((entry, prefix.is_cut))
         });
         Ok(starts.collect())
     }
 }
 
 impl LedgerEntry {
+    /// The hash and the size of the file's decompressed contents, and then those of its own bytes.
+    fn forms(&self) -> impl Iterator<Item = (&str, u64)> {
+        let contents = self.contents.as_ref().map(|contents| (contents.hash.as_str(), contents.size_bytes));
+        let own = self.identity.get(..HASH_DIGITS).zip(self.size.map(|(size_bytes, _)| size_bytes));
+        contents.into_iter().chain(own)
+    }
+
     fn to_changed(&self, row_hashes: Option<RowHashes>) -> FileHistory {
         FileHistory::Changed { row_count: self.row_count(), row_hashes, column_names: self.column_names.clone() }
     }

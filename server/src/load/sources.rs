@@ -16,14 +16,15 @@ pub(super) struct FileGroup {
     pub paths: Vec<PathBuf>,
 }
 
-/// Tells apart the files of one run that have the same table, contents and keys.
+/// Tells apart the files of one group that have the same contents and keys.
 #[derive(Default)]
-pub(super) struct EqualFiles(HashMap<(String, String), Vec<PathBuf>>);
+pub(super) struct EqualFiles(HashMap<String, Vec<PathBuf>>);
 
 impl FileGroup {
-    /// One group for each argument, or a single one for `table`.
+    /// One group for each name of a table, or a single one for `table`. The files of a table must be looked up
+    /// together, or the second of two would count as a later version of the first.
     pub(super) fn of_arguments(arguments: &[PathBuf], table: Option<&str>) -> Result<Vec<Self>, CommandFailure> {
-        let mut groups = Vec::new();
+        let mut groups: Vec<Self> = Vec::new();
         for argument in arguments {
             let name = file_name(argument);
             let mut paths = Vec::new();
@@ -38,24 +39,29 @@ impl FileGroup {
 
             // A shell's `*` brings the markers of a directory along with its files. No marker has an extension.
             let is_marker = arguments.len() > 1 && !name.contains('.') && is_hidden_or_marker(&name);
-            if !is_marker && !paths.is_empty() {
-                groups.push(Self { table: quoted(&table_name(&name)), paths });
+            if is_marker || paths.is_empty() {
+                continue;
+            }
+
+            let table = table.map_or_else(|| quoted(&table_name(&name)), str::to_owned);
+            match groups.iter_mut().find(|group| group.table == table) {
+                Some(group) => group.paths.extend(paths),
+                None => groups.push(Self { table, paths }),
             }
         }
 
         if groups.is_empty() {
             return Err(CommandFailure::failed(format!("{} has no files with rows", arguments[0].display())));
         }
-        let Some(table) = table else { return Ok(groups) };
-        Ok(vec![Self { table: table.to_owned(), paths: groups.into_iter().flat_map(|group| group.paths).collect() }])
+        Ok(groups)
     }
 }
 
 impl EqualFiles {
     /// Completes the identity of a file. The second of two equal files gets `#2`, unless it is the first one again.
-    pub(super) fn identify(&mut self, table: &str, path: &Path, input: &mut InputFile) {
+    pub(super) fn identify(&mut self, path: &Path, input: &mut InputFile) {
         let path = path.canonicalize().unwrap_or_else(|_| path.to_owned());
-        let equals = self.0.entry((table.to_owned(), identity(&input.identity, &input.keys))).or_default();
+        let equals = self.0.entry(identity(&input.identity, &input.keys)).or_default();
         let place = equals.iter().position(|equal| *equal == path).unwrap_or(equals.len());
         if place == equals.len() {
             equals.push(path);

@@ -103,7 +103,8 @@ impl<'a> TargetTable<'a> {
             if self.columns.is_some() && !self.shows_loaded_rows() {
                 row_hashes = Some(RowHashes::of(copy, options).map_err(failed)?);
             }
-            let noted = ledger.note(self.client, copy, row_hashes).await;
+            let contents = copy.file.input.hash_contents().map_err(failed)?;
+            let noted = ledger.note(self.client, copy, row_hashes, contents).await;
             noted.tried(&format!("note {name} as loaded"))?;
         }
         self.client.batch_execute("COMMIT").await.tried(&format!("commit the rows of {name}"))

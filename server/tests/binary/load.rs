@@ -46,15 +46,13 @@ fn the_password_comes_from_the_url_or_the_environment() {
 #[tokio::test]
 async fn messy_files_load_like_clean_ones() {
     let site = LoadSite::start().await;
-    let mut gzip = GzEncoder::new(Vec::new(), flate2::Compression::fast());
-    gzip.write_all(CLEAN.as_bytes()).unwrap();
     let objects = [
         r#"{"time": 1704448800000, "place": "Z\u00fcrich", "level": 1234.5}"#,
         r#"{"place": "a, b", "time": 1708389000000}"#,
     ];
     let files: [Vec<u8>; 13] = [
         CLEAN.into(),
-        gzip.finish().unwrap(),
+        compress_with_gzip(CLEAN),
         zstd::encode_all(CLEAN.as_bytes(), 1).unwrap(),
         compress_with_brotli(CLEAN),
         format!("\u{feff}{}", CLEAN.replace('\n', "\r\n")).into(),
@@ -82,6 +80,12 @@ async fn messy_files_load_like_clean_ones() {
     assert_eq!(site.sql.rows("SELECT * FROM levels ORDER BY 1").await, CLEAN_ROWS);
     site.write("twice.csv.br", compress_with_brotli(CLEAN).repeat(2));
     site.assert_fails("twice.csv.br", "Brotli stream is damaged");
+}
+
+fn compress_with_gzip(text: &str) -> Vec<u8> {
+    let mut writer = GzEncoder::new(Vec::new(), flate2::Compression::fast());
+    writer.write_all(text.as_bytes()).unwrap();
+    writer.finish().unwrap()
 }
 
 fn compress_with_brotli(text: &str) -> Vec<u8> {

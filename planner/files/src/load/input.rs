@@ -43,6 +43,12 @@ pub struct InputFile {
     pub position: Arc<AtomicU64>,
 }
 
+/// The bytes within a compressed file.
+pub struct FileContents {
+    pub hash: String,
+    pub size_bytes: u64,
+}
+
 /// The start of a file, which an earlier run may have loaded.
 pub struct FilePrefix {
     /// Whether its last line goes on after it.
@@ -117,15 +123,30 @@ impl InputFile {
         self.spool.is_some()
     }
 
+    /// Hashes the decompressed bytes. `None` for a file without compression.
+    pub fn hash_contents(&self) -> Result<Option<FileContents>, SqlError> {
+        let read = || -> io::Result<_> {
+            if !self.is_compressed()? {
+                return Ok(None);
+            }
+
+            let mut hash = Xxh3::new();
+            let mut size_bytes = 0;
+            for_blocks(self.decompressed()?, |block| {
+                hash.update(block);
+                size_bytes += block.len() as u64;
+            })?;
+            Ok(Some(FileContents { hash: format!("{:032x}", hash.digest128()), size_bytes }))
+        };
+        read().map_err(|error| self.unreadable(&error))
+    }
+
     /// The starts of the file that have these sizes, by their hashes. A compressed file also has those of its contents,
     /// since logs are compressed after they were loaded.
     pub fn prefixes(&self, sizes: &BTreeSet<u64>) -> Result<BTreeMap<String, FilePrefix>, SqlError> {
         let read = || -> io::Result<_> {
-            let mut raw = self.raw()?;
-            let is_compressed =
-                self.is_brotli || matches!(raw.fill_buf()?, [0x1f, 0x8b, ..] | [0x28, 0xb5, 0x2f, 0xfd, ..]);
-            let mut prefixes = hash_prefixes(raw, sizes.range(..self.size_bytes).copied())?;
-            if is_compressed {
+            let mut prefixes = hash_prefixes(self.raw()?, sizes.range(..=self.size_bytes).copied())?;
+            if self.is_compressed()? {
                 prefixes.values_mut().for_each(|prefix| prefix.is_cut = false);
                 prefixes.extend(hash_prefixes(self.decompressed()?, sizes.iter().copied())?);
             }
@@ -139,6 +160,15 @@ impl InputFile {
     pub fn has_line_protocol(&self, options: &LoadOptions) -> bool {
         let Ok(mut contents) = self.decompressed() else { return false };
         options.delimiter.is_none() && contents.fill_buf().is_ok_and(is_line_protocol)
+    }
+
+    fn is_compressed(&self) -> io::Result<bool> {
+        let mut raw = self.raw()?;
+        let has_magic = matches!(
+            raw.fill_buf()?,
+            [0x1f, 0x8b, ..] | [0x28, 0xb5, 0x2f, 0xfd, ..] | [0x50..=0x5f, 0x2a, 0x4d, 0x18, ..]
+        );
+        Ok(has_magic || self.is_brotli)
     }
 
     /// Copies a pipe first, since a load reads its file several times.

@@ -5,9 +5,12 @@ use meridian_proto::SqlType;
 use super::file::is_instant;
 use super::options::LoadOptions;
 
-/// The columns of the table `$1`, for [`TargetColumn::of_catalog`]. A domain stands for its base type.
+/// The columns of the table `$1`, for [`TargetColumn::of_catalog`]. A domain stands for its base type, and a
+/// summary of the toolkit for `bytea`.
 pub const TARGET_COLUMNS: &str = "WITH RECURSIVE
-    domains AS (SELECT oid, typbasetype, typtypmod, typnotnull FROM pg_type WHERE typtype = 'd'),
+    domains AS (SELECT oid, typbasetype, typtypmod, typnotnull FROM pg_type WHERE typtype = 'd'
+        UNION ALL SELECT oid, 'bytea'::regtype::oid, -1, false FROM pg_type
+        WHERE typreceive = 'bytearecv'::regproc AND typname <> 'bytea'),
     typed (position, name, type, modifier, not_null, generated, has_default, declared, note) AS (
         SELECT attnum, attname::text, atttypid, atttypmod, attnotnull, attgenerated <> '', atthasdef,
             format_type(atttypid, atttypmod), col_description(attrelid, attnum)

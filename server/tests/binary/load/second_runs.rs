@@ -3,7 +3,7 @@
 use std::io::Write;
 use std::ops::RangeInclusive;
 
-use super::LoadSite;
+use super::{LoadSite, compress_with_gzip};
 use crate::common::run;
 
 #[tokio::test]
@@ -68,6 +68,48 @@ async fn a_file_is_known_under_another_spelling_of_its_path_and_after_it_was_unp
         site.load(path);
     }
     assert_eq!(numbers(&site, "log").await, "1 2 3 4");
+}
+
+#[tokio::test]
+async fn the_contents_of_a_compressed_file_are_known_under_any_name() {
+    let site = LoadSite::start().await;
+    for table in ["piped", "renamed", "repacked"] {
+        site.write("log.gz", compress_with_gzip(&days(1..=2)));
+        site.load(&format!("log.gz --table {table}"));
+    }
+
+    let (reader, mut writer) = std::io::pipe().unwrap();
+    writer.write_all(days(1..=2).as_bytes()).unwrap();
+    drop(writer);
+    let mut command = site.command("meridian", "- --table piped");
+    command.stdin(reader);
+    assert_eq!(run(command).code, Some(0));
+    assert_eq!(numbers(&site, "piped").await, "1 2");
+
+    site.write("renamed", days(1..=3));
+    site.write("repacked.zst", zstd::encode_all(days(1..=3).as_bytes(), 1).unwrap());
+    site.load("renamed repacked.zst");
+    assert_eq!(numbers(&site, "renamed").await, "1 2 3");
+    assert_eq!(numbers(&site, "repacked").await, "1 2 3");
+}
+
+#[tokio::test]
+async fn a_file_is_no_version_of_another_one_of_its_run() {
+    let site = LoadSite::start().await;
+    site.write("east/t.gz", compress_with_gzip(&days(1..=1)));
+    site.write("west/t.gz", compress_with_gzip(&days(1..=1)));
+    site.write("north/t", days(1..=2));
+    for _ in 0..2 {
+        site.load("east/t.gz west/t.gz north/t");
+        assert_eq!(numbers(&site, "t").await, "1 1 1 2");
+    }
+
+    // Each compressed file stands for one unpacked file.
+    for name in ["a", "b", "c"] {
+        site.write(name, days(1..=1));
+    }
+    site.load("a b c --table t");
+    assert_eq!(numbers(&site, "t").await, "1 1 1 1 2");
 }
 
 #[tokio::test]
@@ -294,7 +336,7 @@ async fn the_list_of_version_0_3_0_still_counts() {
     site.write("log", days(1..=2));
     site.load("log");
     let actions = "DROP table_name, DROP size_bytes, DROP row_count, DROP row_hashes, DROP path, DROP flags, \
-        DROP column_names";
+        DROP column_names, DROP contents_hash, DROP contents_bytes";
     site.sql.run(&format!("ALTER TABLE _loaded_by_meridian {actions}")).await;
     assert!(site.load("log").stdout.contains("skipped"));
     site.write("log", days(1..=3));
