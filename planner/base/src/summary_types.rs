@@ -1,5 +1,5 @@
 //! The types of the toolkit's summaries. Their values are held, stored and sent as `bytea`, and the catalogs describe
-//! each type as a domain over it.
+//! each type as a base type with its functions.
 
 use arrow::datatypes::Field;
 use meridian_proto::modifier::{DOMAIN_KEY, TypeModifier};

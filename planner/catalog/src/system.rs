@@ -22,8 +22,8 @@ mod domains;
 mod user_routines;
 mod row_policies;
 mod comments;
-mod constraints;
 mod roles;
+mod constraints;
 mod sequences;
 mod databases;
 mod extensions;
@@ -123,7 +123,7 @@ fn compute(definition: &SystemRelation, catalog: &StatementCatalog) -> Result<Re
     rows.extend(row_policies::rows(catalog, definition.name));
     rows.extend(dependencies::rows(catalog, definition.name));
     if definition.schema == INFORMATION_SCHEMA {
-        information_schema::keep_visible(catalog, &mut rows);
+        information_schema::keep_visible(catalog, definition.name, &mut rows);
     }
     batch(definition, &rows)
 }

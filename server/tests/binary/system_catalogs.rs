@@ -44,9 +44,10 @@ async fn types_are_described_as_in_postgresql() {
     let types = "SELECT oid, typname, typlen, typtype, typcategory, typdelim, typelem, typarray, typinput, typreceive, \
                  format_type(oid, NULL) FROM pg_type";
     let all = theirs.rows(types).await;
-    // The toolkit's summaries, which are listed as domains, are not PostgreSQL's. Row types have other OIDs.
+    // The toolkit's summaries, which are read like bytea, are not PostgreSQL's. Row types have other OIDs.
     let row_types = "SELECT unnest(ARRAY[oid, typarray]) FROM pg_type WHERE typtype = 'c'";
-    let known = format!("{types} WHERE (typtype, typcategory) <> ('d', 'U') AND oid NOT IN ({row_types})");
+    let is_summary = "typreceive = 'bytearecv'::regproc AND typname <> 'bytea'";
+    let known = format!("{types} WHERE NOT ({is_summary}) AND oid NOT IN ({row_types})");
     let known = ours.rows(&known).await;
     assert!(known.len() > 80);
     for row in known {

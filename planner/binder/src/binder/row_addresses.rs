@@ -8,6 +8,7 @@ use meridian_hyperfunctions::quote_identifier;
 use meridian_hyperfunctions::rows::ROW_ADDRESS;
 use meridian_planner_base::catalog_types::CatalogType;
 use meridian_planner_base::error::SqlError;
+use meridian_proto::sqlstate::INSUFFICIENT_PRIVILEGE;
 
 use super::Binder;
 use super::clause::ClauseKind;
@@ -25,6 +26,14 @@ impl Binder<'_> {
     pub(super) fn address_column(&mut self, found: ItemRef, name: &str) -> Result<Option<BoundExpr>> {
         let Some((relation, table)) = self.table_of(found).filter(|_| is_address(name)) else { return Ok(None) };
         let table = table.clone();
+
+        // No privilege on columns covers a system column.
+        if let Err(error) = self.catalog.relation(&table.name)
+            && error.sqlstate == INSUFFICIENT_PRIVILEGE
+        {
+            return Err(error);
+        }
+
         let value = if name == "ctid" {
             self.row_address(found, relation, &table)?
         } else {

@@ -10,6 +10,7 @@ use datafusion::common::{Result, ScalarValue};
 use datafusion::logical_expr::{
     ColumnarValue, ReturnFieldArgs, ScalarFunctionArgs, ScalarUDF, ScalarUDFImpl, Signature, Volatility,
 };
+use meridian_hyperfunctions::quote_identifier;
 use meridian_planner_base::catalog_types::CatalogType;
 use meridian_planner_base::environment::StatementEnvironment;
 use meridian_planner_base::error::SqlError;
@@ -233,8 +234,29 @@ pub(super) fn object(
     place: usize,
     catalog_type: CatalogType,
 ) -> Result<Option<u32>, SqlError> {
+    find_object(context, arguments, place, catalog_type, str::to_owned)
+}
+
+/// A role or a schema. Unlike the name of a table, its name is given as it is stored, without quotes.
+pub(super) fn exact_object(
+    context: &SystemCallContext,
+    arguments: &RowArguments,
+    place: usize,
+    catalog_type: CatalogType,
+) -> Result<Option<u32>, SqlError> {
+    find_object(context, arguments, place, catalog_type, quote_identifier)
+}
+
+/// `spell` writes a given name as SQL.
+fn find_object(
+    context: &SystemCallContext,
+    arguments: &RowArguments,
+    place: usize,
+    catalog_type: CatalogType,
+    spell: fn(&str) -> String,
+) -> Result<Option<u32>, SqlError> {
     match arguments.text(place) {
-        Some(name) => context.objects.find(catalog_type, name).map(Some),
+        Some(name) => context.objects.find(catalog_type, &spell(name)).map(Some),
         None => Ok(arguments.oid(place)),
     }
 }

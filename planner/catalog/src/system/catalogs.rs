@@ -61,7 +61,7 @@ pub(super) fn rows(catalog: &StatementCatalog, relation: &str) -> Option<Vec<Nam
         "pg_type" => [
             enums::types(catalog),
             domains::types(catalog),
-            domains::summary_types(),
+            enums::summary_types(),
             enums::citext_types(catalog),
             row_types::rows(catalog),
         ]

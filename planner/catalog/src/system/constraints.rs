@@ -11,6 +11,7 @@ use meridian_proto::{ColumnId, TableId};
 use super::expressions::ExpressionDeparser;
 use super::indexes::IndexDescription;
 use super::relations::{is_index, schemas};
+use super::roles::{is_owner, may_change};
 use super::values::{CatalogValue, NamedRow, yes_or_no};
 use crate::statement_catalog::StatementCatalog;
 
@@ -48,7 +49,7 @@ pub(super) fn information(catalog: &StatementCatalog, view: &str) -> Option<Vec<
                 constraint_of_table(database, table, &name, "CHECK", ConstraintTiming::default())
             };
             let mut rows = each(catalog, |held| table_constraint(database, held).into_iter().collect());
-            rows.extend(not_nulls(catalog, |table, name, _| not_null((table, name))));
+            rows.extend(not_nulls(catalog, |table, name, _| Some(not_null((table, name)))));
             rows
         }
         "check_constraints" => {
@@ -58,13 +59,13 @@ pub(super) fn information(catalog: &StatementCatalog, view: &str) -> Option<Vec<
                 row
             };
             let mut rows = each(catalog, |held| match &held.constraint.kind {
-                ConstraintKind::Check(text) => {
+                ConstraintKind::Check(text) if is_owner(catalog, held.table.id.0) => {
                     vec![clause(held.table, &held.constraint.name, format!("({})", held.condition(text, false)))]
                 }
                 _ => Vec::new(),
             });
             rows.extend(not_nulls(catalog, |table, name, column| {
-                clause(table, &name, format!("{column} IS NOT NULL"))
+                is_owner(catalog, table.id.0).then(|| clause(table, &name, format!("{column} IS NOT NULL")))
             }));
             rows
         }
@@ -75,7 +76,13 @@ pub(super) fn information(catalog: &StatementCatalog, view: &str) -> Option<Vec<
             let first = used_columns(database, held).into_iter().take(usize::from(!is_check));
             first.map(|row| row.into_iter().filter(|(name, _)| *name != "column_name").collect()).collect()
         }),
-        "referential_constraints" => each(catalog, |held| reference(database, held).into_iter().collect()),
+        "referential_constraints" => each(catalog, |held| {
+            if may_change(catalog, held.table.id.0) {
+                reference(database, held).into_iter().collect()
+            } else {
+                Vec::new()
+            }
+        }),
         _ => return None,
     })
 }
@@ -115,13 +122,13 @@ fn each(catalog: &StatementCatalog, rows: impl Fn(&ConstraintInTable) -> Vec<Nam
 }
 
 /// NOT NULL is a condition with a name of its own to the SQL standard.
-fn not_nulls(catalog: &StatementCatalog, row: impl Fn(&Table, String, &str) -> NamedRow) -> Vec<NamedRow> {
+fn not_nulls(catalog: &StatementCatalog, row: impl Fn(&Table, String, &str) -> Option<NamedRow>) -> Vec<NamedRow> {
     let schemas = schemas(catalog);
     let mut rows = Vec::new();
     for table in catalog.tables() {
         let schema = schemas.iter().find(|(_, name)| *name == table.namespace).map_or(0, |(oid, _)| *oid);
         for (number, column) in (1..).zip(&table.schema.columns).filter(|(_, column)| column.not_null) {
-            rows.push(row(&table, format!("{schema}_{}_{number}_not_null", table.id), &column.name));
+            rows.extend(row(&table, format!("{schema}_{}_{number}_not_null", table.id), &column.name));
         }
     }
     rows

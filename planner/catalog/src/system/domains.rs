@@ -2,18 +2,14 @@
 
 use std::sync::Arc;
 
-use meridian_planner_base::summary_types::SummaryType;
 use meridian_planner_syntax::tokens::{offset_of, tokenize};
-use meridian_proto::SqlType;
 use meridian_proto::constraint::{Constraint, ConstraintKind};
 use meridian_proto::object::{Domain, ObjectKind, SchemaObject};
-use meridian_proto::role::BOOTSTRAP;
 use meridian_proto::schema::Column;
 use meridian_proto::types::ARRAY_OID_BIT;
 use sqlparser::tokenizer::Token;
 
 use super::collations::collation_oid;
-use super::constants::PG_CATALOG_OID;
 use super::enums::{array_row, composites, layout};
 use super::expressions::ExpressionDeparser;
 use super::relations::schemas;
@@ -86,33 +82,6 @@ pub(super) fn types(catalog: &StatementCatalog) -> Vec<NamedRow> {
             ],
         ]
     })
-}
-
-/// The toolkit's types, as domains over `bytea` in `pg_catalog`.
-pub(super) fn summary_types() -> Vec<NamedRow> {
-    let Some(bytea) = type_row(SqlType::Bytea.oid()) else { return Vec::new() };
-    let row = |summary: SummaryType| {
-        vec![
-            ("oid", summary.oid().into()),
-            ("typname", summary.name().into()),
-            ("typnamespace", PG_CATALOG_OID.into()),
-            ("typowner", BOOTSTRAP.0.into()),
-            ("typlen", bytea.length.into()),
-            ("typtype", "d".into()),
-            ("typcategory", bytea.category.into()),
-            ("typisdefined", true.into()),
-            ("typdelim", ",".into()),
-            ("typinput", DOMAIN_IN.into()),
-            ("typreceive", DOMAIN_RECV.into()),
-            ("typoutput", bytea.output.into()),
-            ("typsend", bytea.send.into()),
-            ("typalign", bytea.align.into()),
-            ("typstorage", bytea.storage.into()),
-            ("typbasetype", bytea.oid.into()),
-            ("typtypmod", (-1).into()),
-        ]
-    };
-    SummaryType::all().map(row).collect()
 }
 
 pub(super) fn constraints(catalog: &StatementCatalog) -> Vec<NamedRow> {

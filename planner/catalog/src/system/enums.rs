@@ -13,6 +13,7 @@ use meridian_proto::packed::citext;
 use meridian_proto::role::{BOOTSTRAP, PUBLIC_SCHEMA_OID};
 use meridian_proto::{RoleId, SqlType};
 
+use super::constants::PG_CATALOG_OID;
 use super::relations::schemas;
 use super::types::{is_citext, type_row};
 use super::values::NamedRow;
@@ -25,6 +26,7 @@ pub(super) const ARRAY_SUBSCRIPT_HANDLER: u32 = 6179;
 pub(super) const RECORD_FUNCTIONS: [u32; 4] = [2290, 2291, 2402, 2403];
 pub(super) const ARRAY_FUNCTIONS: [u32; 4] = [750, 751, 2400, 2401];
 const TEXT_FUNCTIONS: [u32; 4] = [46, 47, 2414, 2415];
+const BYTEA_FUNCTIONS: [u32; 4] = [1244, 31, 2412, 2413];
 
 /// Length, passing by value, alignment, storage and collation.
 type Layout = (i16, bool, &'static str, &'static str, u32);
@@ -69,6 +71,18 @@ pub(super) fn citext_types(catalog: &StatementCatalog) -> Vec<NamedRow> {
         ("typsubscript", ARRAY_SUBSCRIPT_HANDLER.into()),
     ]);
     vec![own, array]
+}
+
+/// The toolkit's types, with the functions of `bytea`. They are base types, since tools expect no domain in
+/// `pg_catalog`.
+pub(super) fn summary_types() -> Vec<NamedRow> {
+    let of_bytea = layout(SqlType::Bytea.oid(), &[]);
+    let describe = |summary: SummaryType| {
+        let mut row = type_columns(BOOTSTRAP, PG_CATALOG_OID, ["b", "U"], BYTEA_FUNCTIONS, of_bytea);
+        row.extend([("oid", summary.oid().into()), ("typname", summary.name().into())]);
+        row
+    };
+    SummaryType::all().map(describe).collect()
 }
 
 pub(super) fn array_row(catalog: &StatementCatalog, object: &SchemaObject, schema: u32, collation: u32) -> NamedRow {

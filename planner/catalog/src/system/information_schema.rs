@@ -83,6 +83,9 @@ pub(super) fn rows(catalog: &StatementCatalog, view: &str) -> Option<Vec<NamedRo
         }),
         "check_constraints" => {
             let of_domains = domains::each(catalog, |object, domain, _| {
+                if !roles::is_owner(catalog, object.oid) {
+                    return Vec::new();
+                }
                 let row = |check| {
                     [
                         constraint_named(database, object, check),
@@ -117,20 +120,31 @@ pub(super) fn rows(catalog: &StatementCatalog, view: &str) -> Option<Vec<NamedRo
     })
 }
 
-/// Removes the rows about relations on which the role has no privilege.
-pub(super) fn keep_visible(catalog: &StatementCatalog, rows: &mut Vec<NamedRow>) {
+/// Removes the rows about relations on which the role lacks the privilege that the view asks for.
+pub(super) fn keep_visible(catalog: &StatementCatalog, view: &str, rows: &mut Vec<NamedRow>) {
     if catalog.actor.is_superuser {
         return;
     }
+
+    let is_shown = |relation: &RelationRow| match view {
+        "table_constraints" | "triggers" | "triggered_update_columns" => roles::may_change(catalog, relation.oid),
+        "constraint_column_usage" | "constraint_table_usage" => roles::is_owner(catalog, relation.oid),
+        _ => roles::may_see(catalog, relation),
+    };
+    let naming_columns = match view {
+        "triggers" | "triggered_update_columns" => ["event_object_schema", "event_object_table"],
+        _ => ["table_schema", "table_name"],
+    };
+
     let relations = cached::relations(catalog);
-    let hidden = relations.iter().filter(|relation| relation.has_rows() && !roles::may_see(catalog, relation));
+    let hidden = relations.iter().filter(|relation| relation.has_rows() && !is_shown(relation));
     let hidden: HashSet<_> = hidden.map(|relation| [relation.schema.as_str(), relation.name.as_str()]).collect();
     rows.retain(|row| {
         let text = |column: &str| match row.iter().find(|(name, _)| *name == column) {
             Some((_, CatalogValue::Text(text))) => text.as_str(),
             _ => "",
         };
-        !hidden.contains(&[text("table_schema"), text("table_name")])
+        !hidden.contains(&naming_columns.map(text))
     });
 }
 

@@ -1,6 +1,5 @@
 //! `has_table_privilege` and similar functions.
 
-use meridian_hyperfunctions::quote_identifier;
 use meridian_planner_base::catalog_types::CatalogType;
 use meridian_planner_base::error::SqlError;
 use meridian_planner_logical::functions::identifiers::ObjectLookup;
@@ -11,7 +10,7 @@ use meridian_proto::{DatabaseId, RoleId};
 
 use super::call::SystemParameter::{Object, Text};
 use super::call::SystemReturnType::Flag;
-use super::call::{RowArguments, SystemCallContext, SystemFunction, SystemParameter, object, strict};
+use super::call::{RowArguments, SystemCallContext, SystemFunction, SystemParameter, exact_object, object, strict};
 use super::relations::ColumnRow;
 use super::values::CatalogValue;
 use crate::actor::EffectiveRole;
@@ -79,19 +78,6 @@ fn actor(context: &SystemCallContext, arguments: &RowArguments, count: usize) ->
     let role = catalog.view.roles().find(|role| role.id == RoleId(oid));
     let missing = || SqlError::new(UNDEFINED_OBJECT, format!("role with OID {oid} does not exist"));
     role.map(|role| EffectiveRole::of_role(&catalog.view, &role)).ok_or_else(missing)
-}
-
-/// A role or a schema. Unlike the name of a table, its name is given as it is stored, without quotes.
-fn exact_object(
-    context: &SystemCallContext,
-    arguments: &RowArguments,
-    place: usize,
-    catalog_type: CatalogType,
-) -> Result<Option<u32>, SqlError> {
-    match arguments.text(place) {
-        Some(name) => context.objects.find(catalog_type, &quote_identifier(name)).map(Some),
-        None => Ok(arguments.oid(place)),
-    }
 }
 
 fn always(arguments: &RowArguments, known: &[&str]) -> Result<CatalogValue, SqlError> {
@@ -214,6 +200,17 @@ fn has_role(context: &SystemCallContext, arguments: &RowArguments) -> Result<Cat
         return Ok(CatalogValue::Null);
     };
     let role = RoleId(role);
-    let has = |(name, _): &(String, bool)| if name == "USAGE" { actor.acts_as(role) } else { actor.is_member(role) };
+    let has = |(name, is_grant): &(String, bool)| match name.as_str() {
+        _ if *is_grant => is_admin(context, &actor, role),
+        "USAGE" => actor.acts_as(role),
+        _ => actor.is_member(role),
+    };
     Ok(requested.iter().any(has).into())
+}
+
+/// Whether the actor or one of its groups is a member of `group` WITH ADMIN OPTION.
+fn is_admin(context: &SystemCallContext, actor: &EffectiveRole, group: RoleId) -> bool {
+    let mut own = context.objects.catalog.view.roles().filter(|role| actor.was_granted(role.id));
+    actor.is_superuser
+        || own.any(|role| role.member_of.iter().any(|membership| membership.role == group && membership.is_admin))
 }

@@ -93,6 +93,18 @@ pub(super) fn may_see(catalog: &StatementCatalog, relation: &RelationRow) -> boo
     !held.is_empty() || has_column() || catalog.check_read(Some(&relation.schema), &relation.name).is_ok()
 }
 
+/// Whether the current role has a privilege other than SELECT on a relation or on one of its columns.
+pub(super) fn may_change(catalog: &StatementCatalog, relation: u32) -> bool {
+    let (held, _) = catalog.actor.privileges(&catalog.view.access(relation), ObjectClass::Relation);
+    let of_columns = [Privileges::INSERT, Privileges::UPDATE, Privileges::REFERENCES];
+    !held.without(Privileges::SELECT).is_empty()
+        || of_columns.into_iter().any(|wanted| catalog.has_any_column(relation, wanted))
+}
+
+pub(super) fn is_owner(catalog: &StatementCatalog, object: u32) -> bool {
+    catalog.actor.owns(&catalog.view.access(object))
+}
+
 fn role_row(role: &Role, is_public: bool) -> NamedRow {
     let limit = role.connections_max.map_or(-1, i64::from);
     let mut row = vec![
