@@ -231,6 +231,21 @@ impl<'a> OverloadCandidate<'a> {
         })
     }
 
+    /// Whether a polymorphic routine wins over a built-in function by those parameters that have a type of their own.
+    pub(crate) fn outranks(&self, built_in: &OverloadCandidate<'_>, arguments: &OverloadArguments) -> bool {
+        let typed = |(at, value): (usize, &BoundExpr)| {
+            self.declared(at).map(|wanted| value.value_type == *wanted || value.value_type == ExprType::Unknown)
+        };
+        let fits: Vec<bool> = arguments.values.iter().enumerate().filter_map(typed).collect();
+        if fits.is_empty() || fits.contains(&false) {
+            return false;
+        }
+
+        let both = [Arc::clone(built_in.function), Arc::clone(self.function)];
+        let choice = choose(&both, arguments, CastLeniency::Strict);
+        matches!(choice, OverloadChoice::One(chosen, _) if chosen.function.schema.is_some())
+    }
+
     fn pattern(&self, at: usize) -> &'a TypePattern {
         &self.function.parameters[self.places[at]].value_type
     }

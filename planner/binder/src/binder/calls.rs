@@ -146,7 +146,9 @@ impl Binder<'_> {
         let mut routines = self.catalog.routines(name)?;
         routines.retain(|routine| {
             let is_function = routine.schema.is_some() && routine.kind != FunctionKind::Procedure;
-            is_function && OverloadCandidate::new(routine, arguments).is_some_and(|own| own.fits_exactly(arguments))
+            let is_closer =
+                |own: OverloadCandidate<'_>| own.fits_exactly(arguments) || own.outranks(built_in, arguments);
+            is_function && OverloadCandidate::new(routine, arguments).is_some_and(is_closer)
         });
         Ok(routines)
     }

@@ -50,3 +50,15 @@ SELECT cardinality(ARRAY[1, 2]), cardinality(ARRAY['a']);
 -- With the same types, the built-in function comes first.
 CREATE FUNCTION upper(text) RETURNS text LANGUAGE sql AS $$ SELECT 'mine' $$;
 SELECT upper('a'), upper('a'::text), s.upper('a');
+
+-- A polymorphic function wins over a built-in one if its other parameters fit better.
+CREATE VIEW joined_before AS SELECT concat('-', 1, 2) AS joined;
+CREATE FUNCTION concat(separator text, VARIADIC items anyarray) RETURNS text LANGUAGE sql AS 'SELECT array_to_string(items, separator)';
+SELECT concat('-', 1, 2, 3), concat('|', 'a'::text, 'b'), concat('+'::text, true, false);
+CREATE VIEW joined_after AS SELECT concat('-', 1, 2) AS joined;
+SELECT * FROM joined_before, joined_after;
+
+-- The built-in function stays if the user's does not take the arguments, or has the same types.
+SELECT concat(1, 2, 3), concat('-', 1, true), concat('a'), pg_catalog.concat('-', 1, 2);
+CREATE FUNCTION array_length(anyarray, int) RETURNS int LANGUAGE sql AS 'SELECT -1';
+SELECT array_length(ARRAY[7], 1);
