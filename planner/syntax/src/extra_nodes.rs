@@ -2,8 +2,9 @@
 //! for nothing else, so no name of a client can be mistaken for one. `printing` spells all of them as PostgreSQL does.
 
 use sqlparser::ast::{
-    AccessExpr, Expr, FunctionArg, FunctionArgExpr, FunctionArgOperator, Ident, ObjectName, ObjectNamePart,
-    ObjectNamePartFunction, OrderByExpr, OrderByOptions, TableSample, Value, ValueWithSpan,
+    AccessExpr, CastKind, Expr, Function, FunctionArg, FunctionArgExpr, FunctionArgOperator, Ident, ObjectName,
+    ObjectNamePart, ObjectNamePartFunction, OrderByExpr, OrderByOptions, TableAliasColumnDef, TableSample, Value,
+    ValueWithSpan,
 };
 
 use crate::name::identifier;
@@ -12,6 +13,9 @@ use crate::name::identifier;
 pub(crate) const ALL_FIELDS: &str = "*";
 
 const VARIADIC: &str = "VARIADIC";
+
+/// ROWS FROM has the node of a function in FROM with this name, without quotes.
+pub(crate) const ROWS_FROM: &str = "ROWS FROM";
 
 /// Words that stand before an expression.
 #[derive(Clone, Copy)]
@@ -38,6 +42,13 @@ pub(crate) enum TargetItem<'a> {
     Column(&'a Ident, &'a [AccessExpr]),
     OverridingSystem,
     OverridingUser,
+}
+
+/// A call within ROWS FROM.
+pub struct RowsFromItem<'a> {
+    pub call: &'a Function,
+    /// The columns of `AS (a int, b text)`, if the call has that clause.
+    pub columns: Vec<TableAliasColumnDef>,
 }
 
 impl ExprPrefix {
@@ -122,6 +133,53 @@ impl<'a> TargetItem<'a> {
             _ => Self::OverridingUser,
         }
     }
+}
+
+impl<'a> RowsFromItem<'a> {
+    /// Each column becomes a cast, so that a walk finds its type. `None` if a column lacks its type.
+    pub(crate) fn argument(call: Function, columns: Vec<TableAliasColumnDef>) -> Option<FunctionArg> {
+        let call = Expr::Function(call);
+        if columns.is_empty() {
+            return Some(FunctionArg::Unnamed(FunctionArgExpr::Expr(call)));
+        }
+
+        let encode = |TableAliasColumnDef { name, data_type }: TableAliasColumnDef| {
+            let expr = Box::new(Expr::value(Value::Null));
+            let cast = Expr::Cast { kind: CastKind::Cast, expr, data_type: data_type?, format: None };
+            Some(Expr::Prefixed { prefix: name, value: Box::new(cast) })
+        };
+        let casts = columns.into_iter().map(encode).collect::<Option<Vec<Expr>>>()?;
+        let arg = FunctionArgExpr::Expr(Expr::Tuple(casts));
+        Some(FunctionArg::ExprNamed { name: call, arg, operator: FunctionArgOperator::Space })
+    }
+
+    /// The reverse of [`Self::argument`].
+    #[must_use]
+    pub fn of(argument: &'a FunctionArg) -> Option<Self> {
+        let decode = |column: &Expr| {
+            let Expr::Prefixed { prefix, value } = column else { return None };
+            let Expr::Cast { data_type, kind: _, expr: _, format: _ } = value.as_ref() else { return None };
+            Some(TableAliasColumnDef { name: prefix.clone(), data_type: Some(data_type.clone()) })
+        };
+        match argument {
+            FunctionArg::Unnamed(FunctionArgExpr::Expr(Expr::Function(call))) => {
+                Some(Self { call, columns: Vec::new() })
+            }
+            FunctionArg::ExprNamed {
+                name: Expr::Function(call),
+                arg: FunctionArgExpr::Expr(Expr::Tuple(casts)),
+                operator: _,
+            } => Some(Self { call, columns: casts.iter().map(decode).collect::<Option<_>>()? }),
+            _ => None,
+        }
+    }
+}
+
+/// Whether the name of a function in FROM stands for ROWS FROM.
+#[must_use]
+pub fn is_rows_from(name: &ObjectName) -> bool {
+    let [ObjectNamePart::Identifier(word)] = name.0.as_slice() else { return false };
+    word.value == ROWS_FROM && word.quote_style.is_none()
 }
 
 /// Whether a field is the star of `(record).*`.

@@ -11,7 +11,7 @@ use sqlparser::ast::{
     UnaryOperator, Value, ValueWithSpan, VisitMut, VisitorMut, WindowSpec, WindowType,
 };
 
-use crate::extra_nodes::FrameExclusion;
+use crate::extra_nodes::{FrameExclusion, RowsFromItem, is_rows_from};
 use crate::lock_strength::{prepare_printing, with_weaker_locks};
 use crate::walk::AstWalkMut;
 
@@ -89,6 +89,9 @@ impl VisitorMut for EscapeVisitor {
             if let Some(sample) = sample {
                 spell_out_seed(sample);
             }
+            if is_rows_from(name) {
+                args.iter_mut().flat_map(|list| &mut list.args).for_each(spell_out_columns);
+            }
             spell_as_keyword(name, args);
         }
         ControlFlow::Continue(())
@@ -134,6 +137,17 @@ fn spell_out_seed(sample: &mut TableSampleKind) {
         modifier: TableSampleSeedModifier::Repeatable,
         value: Value::Placeholder(seed.to_string()).with_empty_span(),
     });
+}
+
+fn spell_out_columns(argument: &mut FunctionArg) {
+    let Some(RowsFromItem { call, columns }) = RowsFromItem::of(argument) else { return };
+    if columns.is_empty() {
+        return;
+    }
+
+    let columns: Vec<String> = columns.iter().map(ToString::to_string).collect();
+    let text = format!("{call} AS ({})", columns.join(", "));
+    *argument = FunctionArg::Unnamed(FunctionArgExpr::Expr(Expr::Identifier(Ident::new(text))));
 }
 
 /// A function such as `current_date` in FROM has the node of a call with quotes. PostgreSQL has no such function.

@@ -7,6 +7,7 @@ use meridian_planner_base::error::{SourceLocation, SqlError};
 use sqlparser::ast::{self, ArrayElemTypeDef, DataType, Expr, ObjectName, TableFactor, Value, ValueWithSpan};
 use sqlparser::tokenizer::Span;
 
+use crate::extra_nodes::is_rows_from;
 use crate::literals::starts_at;
 use crate::name::{QualifiedName, object_name};
 use crate::relation_names::{rename_relation, visit_named_relations};
@@ -45,6 +46,7 @@ struct Qualifier<'a> {
 impl Qualifier<'_> {
     fn function(&self, written: &mut ObjectName) {
         if let [ast::ObjectNamePart::Identifier(word)] = written.0.as_slice()
+            && !is_rows_from(written)
             && let Ok(name) = object_name(written)
             && let schema @ Some(_) = self.schemas.of_function(&name, word.span)
         {

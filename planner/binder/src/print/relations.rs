@@ -174,7 +174,8 @@ impl<'a> Printer<'a> {
                 if let Some(record) = row_type(&relation.source) {
                     (0..listed.min(record.fields.len())).for_each(|position| drop(self.field(record, position)));
                 }
-                format!("{}{}{alias}", self.functions(calls), if *with_ordinality { " WITH ORDINALITY" } else { "" })
+                let ordinality = if *with_ordinality { " WITH ORDINALITY" } else { "" };
+                format!("{}{ordinality}{alias}", self.functions(calls, *with_ordinality))
             }
             RelationSource::Values(_)
             | RelationSource::Set(_)
@@ -183,13 +184,34 @@ impl<'a> Printer<'a> {
         }
     }
 
-    /// Only `unnest` stands for several calls.
-    fn functions(&mut self, calls: &'a [BoundExpr]) -> String {
-        if let [only] = calls {
+    fn functions(&mut self, calls: &'a [BoundExpr], with_ordinality: bool) -> String {
+        // An alias cannot have both the definitions of columns and the name of the ordinality.
+        if let [only] = calls
+            && (!with_ordinality || defined_record(only).is_none())
+        {
             return self.expr(only);
         }
-        let arrays: Vec<_> = calls.iter().flat_map(BoundExpr::operands).map(|array| self.expr(array)).collect();
-        format!("unnest({})", arrays.join(", "))
+
+        // Aliases go by position, so none of their columns may be dropped.
+        for call in calls {
+            if let ExprType::Record(record) = &call.value_type {
+                (0..record.fields.len()).for_each(|position| drop(self.field(record, position)));
+            }
+        }
+
+        if calls.iter().all(is_plain_unnest) {
+            let arrays: Vec<_> = calls.iter().flat_map(BoundExpr::operands).map(|array| self.expr(array)).collect();
+            return format!("unnest({})", arrays.join(", "));
+        }
+        let items: Vec<_> = calls.iter().map(|call| self.item_of_rows_from(call)).collect();
+        format!("ROWS FROM ({})", items.join(", "))
+    }
+
+    fn item_of_rows_from(&mut self, call: &'a BoundExpr) -> String {
+        let text = self.expr(call);
+        let Some(record) = defined_record(call) else { return text };
+        let names: Vec<String> = record.fields.iter().map(|field| field.name.clone()).collect();
+        format!("{text} AS {}", definition_list(record, &names))
     }
 }
 
@@ -208,23 +230,31 @@ fn row_type(source: &RelationSource) -> Option<&BoundRecord> {
     record.name.is_some().then_some(record)
 }
 
-/// The columns with their types, for a function that returns any record.
+fn is_plain_unnest(value: &BoundExpr) -> bool {
+    matches!(&value.node, ExprKind::Call(call) if call.function.name == "unnest" && call.function.schema.is_none())
+}
+
+/// The columns with their types, for the alias of a function that returns any record.
 fn definitions(relation: &BoundRelation, names: &[String]) -> Option<String> {
-    let RelationSource::Functions { calls, .. } = &relation.source else { return None };
-    let [BoundExpr { node: ExprKind::Call(call), value_type: ExprType::Record(record), .. }] = calls.as_slice() else {
-        return None;
-    };
-    if record.name.is_some()
-        || call.function.result != TypePattern::Record
-            && call.function.result != TypePattern::Exact(ExprType::record(Vec::new()))
-    {
-        return None;
-    }
+    let RelationSource::Functions { calls, with_ordinality: false } = &relation.source else { return None };
+    let [only] = calls.as_slice() else { return None };
+    Some(definition_list(defined_record(only)?, names))
+}
+
+/// The row that the query has defined for a function that returns any record.
+fn defined_record(value: &BoundExpr) -> Option<&BoundRecord> {
+    let (ExprKind::Call(call), ExprType::Record(record)) = (&value.node, &value.value_type) else { return None };
+    let result = &call.function.result;
+    let is_any = *result == TypePattern::Record || *result == TypePattern::Exact(ExprType::record(Vec::new()));
+    if is_any && record.name.is_none() { Some(record.as_ref()) } else { None }
+}
+
+fn definition_list(record: &BoundRecord, names: &[String]) -> String {
     let fields = record.fields.iter().zip(names);
     let all: Vec<_> = fields
         .map(|(field, name)| format!("{} {}", quote_identifier(name), name_of(&field.value_type, field.typmod)))
         .collect();
-    Some(format!("({})", all.join(", ")))
+    format!("({})", all.join(", "))
 }
 
 /// The name, with a number after it if it is taken.

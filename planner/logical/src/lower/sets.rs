@@ -13,7 +13,7 @@ use meridian_planner_binder::tree::{self, BoundQuery, ExprKind};
 use meridian_planner_binder::types::ExprType;
 use meridian_proto::types::{NUMERIC_DIGITS_MAX, NUMERIC_UNLIMITED};
 
-use super::{LoweredExpr, LoweredQuery, QueryLowering, Result, lost};
+use super::{LoweredExpr, LoweredQuery, QueryLowering, Result};
 use crate::functions::series::series_table;
 use crate::functions::series_list::series_list;
 
@@ -100,7 +100,16 @@ impl QueryLowering<'_> {
         }
         let (mut arrays, mut widths) = (Vec::new(), Vec::new());
         for expr in calls {
-            let ExprKind::Call(call) = &expr.node else { return Err(lost("a call")) };
+            let call = match &expr.node {
+                ExprKind::Call(call) if call.function.returns_set => call,
+                // In ROWS FROM, any other function is a set of one row.
+                _ => {
+                    let value = self.value(expr)?;
+                    arrays.push(self.kernel("make_array", vec![value])?);
+                    widths.push(1);
+                    continue;
+                }
+            };
             let mut values = self.values(&call.arguments)?;
             // Each column of a set of records may read the arguments.
             for value in values

@@ -22,7 +22,7 @@ use tokio_util::sync::CancellationToken;
 
 use super::DdlExecutor;
 use super::create_table::defined;
-use super::definitions::height;
+use super::definitions::{has_columns_behind_row, height};
 use super::domains::{casts_to, used_by, views_casting};
 use super::expression_dependents::named_by;
 use super::table_expressions::all_expressions;
@@ -130,17 +130,22 @@ impl DdlExecutor<'_> {
         cancel: &CancellationToken,
     ) -> Result<(), SqlError> {
         let bound = |object: Arc<SchemaObject>| match object.kind.clone() {
-            ObjectKind::View(view) => Some((height(&self.bound_view(&view.query, before)?), object, view)),
+            ObjectKind::View(view) => Some((self.bound_view(&view.query, before)?, object, view)),
             _ => None,
         };
         let mut views: Vec<_> = before.objects().into_iter().filter_map(bound).collect();
         // A view can only be bound once the views below it have their new SQL.
-        views.sort_by_key(|(height, ..)| *height);
-        for (_, view_object, view) in views {
+        views.sort_by_cached_key(|(query, ..)| height(query));
+        let type_name = QualifiedName { schema: Some(object.namespace.clone()), name: object.name.clone() };
+        for (query, view_object, view) in views {
             let after = self.session.describing_catalog(false).await?;
-            if after.overlay.dropped_objects.contains(&view_object.oid)
-                || self.bound_view(&view.query, &after).is_some()
-            {
+            if after.overlay.dropped_objects.contains(&view_object.oid) {
+                continue;
+            }
+            if self.bound_view(&view.query, &after).is_some() {
+                if renamed.is_none() && has_columns_behind_row(&query, &type_name) {
+                    return Err(named_by(&object.name, &format!("view {}", view_object.name)));
+                }
                 continue;
             }
             let is_valid = |text: &String| self.bound_view(text, &after).is_some();

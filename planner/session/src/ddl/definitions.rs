@@ -7,7 +7,7 @@ use meridian_planner_base::error::SqlError;
 use meridian_planner_base::supervision::uninterrupted;
 use meridian_planner_binder::binder::check_takes_check_option;
 use meridian_planner_binder::print::{ColumnNaming, relation_constants, used_columns};
-use meridian_planner_binder::tree::{BoundQuery, ExprKind, RelationSource};
+use meridian_planner_binder::tree::{BoundExpr, BoundQuery, ExprKind, RelationSource};
 use meridian_planner_binder::types::ExprType;
 use meridian_planner_catalog::statement_catalog::{PUBLIC, StatementCatalog};
 use meridian_planner_logical::stored::DefinitionBinder;
@@ -132,7 +132,12 @@ impl DdlExecutor<'_> {
     ) -> Result<(), SqlError> {
         // A view can only be bound once the views below it have their new SQL.
         readers.sort_by_cached_key(|reader| height(&reader.query));
+        let adds_column = naming.is_some_and(|naming| naming.from.is_none());
         for reader in readers {
+            if adds_column && has_columns_behind_row(&reader.query, relation) {
+                return Err(cannot_follow(&reader, relation));
+            }
+
             let after = self.session.describing_catalog(false).await?;
             let binder = self.view_binder(&after);
             if uninterrupted(|| binder.means(&reader.view.query, &reader.query, naming)) {
@@ -141,8 +146,7 @@ impl DdlExecutor<'_> {
             let printed = uninterrupted(|| binder.printed(&reader.query, naming));
             let query = printed.map_or_else(|| shielded(&reader, relation, columns, naming), Ok)?;
             if self.bound_view(&query, &after).is_none() {
-                let message = format!("view {} cannot follow this change of {}", reader.object.name, relation.name);
-                return Err(SqlError::unsupported(message).with_hint("Drop the view, and create it again afterwards."));
+                return Err(cannot_follow(&reader, relation));
             }
             let kind = ObjectKind::View(View { query, ..reader.view });
             self.session
@@ -202,6 +206,29 @@ pub(crate) fn height(query: &BoundQuery) -> usize {
         }
     });
     most
+}
+
+/// Whether a ROWS FROM has further columns behind a row of this relation. Their aliases go by position.
+pub(super) fn has_columns_behind_row(query: &BoundQuery, relation: &QualifiedName) -> bool {
+    let is_row =
+        |call: &BoundExpr| matches!(&call.value_type, ExprType::Record(row) if row.name.as_ref() == Some(relation));
+    let mut is_found = false;
+    query.visit(&mut |level| {
+        for read in &level.relations {
+            if let RelationSource::Functions { calls, with_ordinality } = &read.source
+                && let [earlier @ .., last] = calls.as_slice()
+                && !earlier.is_empty()
+            {
+                is_found |= earlier.iter().any(is_row) || (*with_ordinality && is_row(last));
+            }
+        }
+    });
+    is_found
+}
+
+fn cannot_follow(reader: &DependentView, relation: &QualifiedName) -> SqlError {
+    let message = format!("view {} cannot follow this change of {}", reader.object.name, relation.name);
+    SqlError::unsupported(message).with_hint("Drop the view, and create it again afterwards.")
 }
 
 /// For a query that cannot be printed: its text with a subquery in place of the relation, which has the used columns

@@ -3,14 +3,16 @@
 use meridian_planner_base::error::SqlError;
 use meridian_proto::sqlstate::{SYNTAX_ERROR, UNDEFINED_OBJECT};
 use sqlparser::ast::{
-    Expr, FunctionArg, FunctionArgExpr, Ident, ObjectName, Query, SetExpr, TableAlias, TableFactor, TableSample,
-    TableSampleKind, TableSampleMethod, TableSampleModifier, TableSampleQuantity, TableWithJoins,
+    Expr, FunctionArg, FunctionArgExpr, FunctionArgumentList, FunctionArguments, Ident, ObjectName, Query, SetExpr,
+    TableAlias, TableFactor, TableSample, TableSampleKind, TableSampleMethod, TableSampleModifier, TableSampleQuantity,
+    TableWithJoins,
 };
 use sqlparser::keywords::Keyword as K;
 use sqlparser::tokenizer::Token;
 
-use super::nodes::NamedFactor;
+use super::nodes::{NamedFactor, new_call};
 use super::{Parsed, Parser, TextOrigin, stored_markers};
+use crate::extra_nodes::{ROWS_FROM, RowsFromItem};
 use crate::keywords::{WordClass, is_spelled, is_xml_form};
 use crate::leniency::SyntaxExtension;
 use crate::name::{identifier, object_name};
@@ -49,7 +51,7 @@ impl Parser<'_> {
             return Err(self.error());
         }
         if self.keyword() == K::ROWS && self.keyword_at(1) == K::FROM && self.opens_at(2) {
-            return Err(unbuilt("ROWS FROM"));
+            return self.rows_from();
         }
         if self.begins_value_function() {
             return self.value_function_factor(is_lateral);
@@ -184,10 +186,7 @@ impl Parser<'_> {
     fn function_factor(&mut self, is_lateral: bool) -> Parsed<TableFactor> {
         let is_unnest = self.keyword() == K::UNNEST && self.opens_at(1) && !is_lateral;
         let name = self.name_of_table_function()?;
-        let arguments = self.arguments()?;
-        if arguments.duplicate_treatment.is_some() || !arguments.clauses.is_empty() {
-            return Err(SqlError::new(SYNTAX_ERROR, "a function in FROM can have neither DISTINCT nor ORDER BY"));
-        }
+        let arguments = self.arguments_in_from()?;
         let with_ordinality = self.eat_words(&["with", "ordinality"]);
         let alias = self.function_alias(&name)?;
 
@@ -215,6 +214,37 @@ impl Parser<'_> {
             return Ok(TableFactor::Function { lateral: true, name, args, with_ordinality, alias });
         }
         Ok(NamedFactor { alias, arguments: Some(args), with_ordinality, ..NamedFactor::default() }.into_node(name))
+    }
+
+    fn arguments_in_from(&mut self) -> Parsed<FunctionArgumentList> {
+        let arguments = self.arguments()?;
+        if arguments.duplicate_treatment.is_some() || !arguments.clauses.is_empty() {
+            return Err(SqlError::new(SYNTAX_ERROR, "a function in FROM can have neither DISTINCT nor ORDER BY"));
+        }
+        Ok(arguments)
+    }
+
+    /// `ROWS FROM (f(...) [AS (a int, ...)], ...) [WITH ORDINALITY] [alias]`
+    fn rows_from(&mut self) -> Parsed<TableFactor> {
+        self.skip(2);
+        let items = self.parenthesized_list(Self::item_of_rows_from)?;
+        let (names, arguments): (Vec<ObjectName>, Vec<FunctionArg>) = items.into_iter().unzip();
+
+        let with_ordinality = self.eat_words(&["with", "ordinality"]);
+        let alias = self.function_alias(&names[0])?;
+        let factor = NamedFactor { alias, arguments: Some(arguments), with_ordinality, ..NamedFactor::default() };
+        Ok(factor.into_node(Ident::new(ROWS_FROM).into()))
+    }
+
+    /// Also returns the function's name.
+    fn item_of_rows_from(&mut self) -> Parsed<(ObjectName, FunctionArg)> {
+        let name = self.name_of_table_function()?;
+        let call = new_call(name.clone(), FunctionArguments::List(self.arguments_in_from()?));
+
+        let has_columns = self.opens_at(1) && self.eat_keyword(K::AS);
+        let columns = if has_columns { self.column_aliases(true)? } else { Vec::new() };
+        let argument = RowsFromItem::argument(call, columns).ok_or_else(|| self.error())?;
+        Ok((name, argument))
     }
 
     /// Whether a function such as `current_user` comes next. In the texts of earlier releases, the word names a table.

@@ -104,8 +104,6 @@ INSERT INTO texts VALUES (1, 'x');
 UPDATE texts t SET own = ROW(t.*)::text || (SELECT q::text FROM (SELECT t.*) q) FROM short RETURNING own;
 
 -- What is not built is named.
---! SELECT * FROM ROWS FROM (generate_series(1, 2));
---> error 0A000
 --! SELECT xmlelement(name a);
 --> error 0A000
 --! SELECT national character 'a';

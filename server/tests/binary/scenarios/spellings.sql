@@ -34,5 +34,3 @@ SELECT enum_range(l, NULL), enum_range(NULL, l), enum_range('high', l) FROM unne
 -- Forms that are not built are named.
 --! CREATE OR REPLACE RULE quiet AS ON DELETE TO levels DO INSTEAD NOTHING;
 --> error 0A000
---! SELECT * FROM ROWS FROM (generate_series(1, 2));
---> error 0A000
