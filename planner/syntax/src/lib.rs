@@ -33,6 +33,7 @@ pub mod own_columns;
 pub mod relation_names;
 pub mod policy_conditions;
 pub mod qualifying;
+pub mod body_names;
 pub mod calls;
 mod scoped;
 pub mod parse;

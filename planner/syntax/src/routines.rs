@@ -7,6 +7,7 @@ mod conditions;
 pub mod names;
 pub mod expressions;
 mod written_parts;
+mod atomic_body;
 pub mod program;
 pub mod plpgsql;
 pub mod aggregate;

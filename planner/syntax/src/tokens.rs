@@ -61,9 +61,40 @@ fn cut_name(word: &mut Word) {
     }
 }
 
-/// Splits tokens at semicolons. Empty statements are dropped.
-pub(crate) fn split(tokens: &[TokenWithSpan]) -> Vec<&[TokenWithSpan]> {
-    tokens.split(|token| token.token == Token::SemiColon).filter(|piece| !piece.is_empty()).collect()
+/// Splits tokens at semicolons, except within BEGIN ATOMIC. Empty statements are dropped.
+pub(crate) fn split(mut tokens: &[TokenWithSpan]) -> Vec<&[TokenWithSpan]> {
+    let mut statements = Vec::new();
+    while !tokens.is_empty() {
+        let (statement, rest) = tokens.split_at(statement_length(tokens));
+        if !statement.is_empty() {
+            statements.push(statement);
+        }
+        tokens = rest.get(1..).unwrap_or_default();
+    }
+    statements
+}
+
+/// The number of tokens of the first statement, without its semicolon.
+fn statement_length(tokens: &[TokenWithSpan]) -> usize {
+    let semicolon_from =
+        |start: usize| start + tokens[start..].iter().take_while(|token| token.token != Token::SemiColon).count();
+    let first = semicolon_from(0);
+    end_of_atomic_body(tokens, first).map_or(first, semicolon_from)
+}
+
+/// The position of the END of a routine whose BEGIN ATOMIC stands before `semicolon`.
+fn end_of_atomic_body(tokens: &[TokenWithSpan], semicolon: usize) -> Option<usize> {
+    let words = TokenCursor::new("", tokens);
+    let noun = if words.is_word_at(1, "or") { 3 } else { 1 };
+    if !words.is_word("create") || !(words.is_word_at(noun, "function") || words.is_word_at(noun, "procedure")) {
+        return None;
+    }
+
+    let begin = (noun..semicolon).find(|at| words.is_word_at(*at, "begin") && words.is_word_at(*at + 1, "atomic"))?;
+    let start = begin + 2;
+    // The END of a CASE never stands where a statement would begin.
+    let begins_statement = |at: usize| at == start || tokens[at - 1].token == Token::SemiColon;
+    (start..tokens.len()).find(|at| begins_statement(*at) && words.is_word_at(*at, "end"))
 }
 
 fn check_depth(tokens: &[TokenWithSpan]) -> Result<(), SqlError> {

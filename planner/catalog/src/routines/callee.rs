@@ -101,6 +101,11 @@ impl RoutineCandidate {
         if callee.is_polymorphic() {
             callee = Arc::new(instantiate(&callee, &places, &call.arguments)?);
         }
+        if callee.result == DeclarationType::Record
+            && let Some(fields) = defined_fields(call).filter(|fields| !fields.is_empty())
+        {
+            Arc::make_mut(&mut callee).result = DeclarationType::Row(fields);
+        }
         if let Some(collation) = call.collation().named() {
             Arc::make_mut(&mut callee).collation = Some(Arc::clone(collation));
         }
@@ -133,11 +138,6 @@ fn built_in(call: &ResolvedCall) -> ResolvedRoutine {
         stability: (function.volatility == Volatility::Stable).then_some("STABLE"),
         ..RoutineDefinition::default()
     };
-    let fields = if let TypePattern::Exact(result) = &function.result {
-        DatumType::of_bound(result, None).fields()
-    } else {
-        None
-    };
     ResolvedRoutine {
         oid: 0,
         owner: RoleId(0),
@@ -145,8 +145,14 @@ fn built_in(call: &ResolvedCall) -> ResolvedRoutine {
         types,
         state: None,
         collation: None,
-        result: fields.map_or(DeclarationType::Void, DeclarationType::Row),
+        result: defined_fields(call).map_or(DeclarationType::Void, DeclarationType::Row),
     }
+}
+
+/// The fields of the call's row. For a function that returns any record, the query has defined them.
+fn defined_fields(call: &ResolvedCall) -> Option<DatumFields> {
+    let TypePattern::Exact(result) = &call.function.result else { return None };
+    DatumType::of_bound(result, None).fields()
 }
 
 fn instantiate(

@@ -136,6 +136,7 @@ pub(crate) fn described(callee: Arc<ResolvedRoutine>, enums: &EnumTypes) -> Func
     };
     let result = match &callee.result {
         DeclarationType::Void => TypePattern::Exact(types::ExprType::Catalog(CatalogType::Void)),
+        DeclarationType::Record => TypePattern::Record,
         DeclarationType::Row(fields) if fields.iter().any(|(_, field)| field.polymorphic().is_some()) => {
             TypePattern::Row(fields.iter().map(|(name, field)| (name.clone(), pattern(field))).collect())
         }
@@ -200,6 +201,12 @@ pub(crate) fn kernel_of(
     let callee = &candidate.callee;
     if callee.result == DeclarationType::Trigger {
         return Err(SqlError::unsupported("trigger functions can only be called as triggers"));
+    }
+    if callee.result == DeclarationType::Record {
+        return Err(SqlError::unsupported(
+            "function returning record called in context that cannot accept type record",
+        )
+        .with_hint("Call it in FROM with its columns, as in f() AS t (a int, b text)."));
     }
     if callee.state.is_some() {
         catalog.check_call(callee, &environment.user)?;

@@ -214,14 +214,14 @@ impl QueryLowering<'_> {
             self.represent(value, &argument_type.arrow(None))
         };
         let values = values.into_iter().zip(&call.arguments).map(held).collect::<Result<_>>()?;
-        let kernel = match result {
+        let kernel = if call.function.result == TypePattern::Record {
             // Only the call's list of columns tells the function which rows to return.
-            ExprType::Array(row) if call.function.runs_in_session() && call.function.result == TypePattern::Record => {
-                let mut defined = call.clone();
-                Arc::make_mut(&mut defined.function).result = TypePattern::Exact(ExprType::clone(row));
-                self.catalog().routine(&defined, self.statement.environment)?
-            }
-            _ => self.catalog().routine(call, self.statement.environment)?,
+            let row = result.element().unwrap_or(result);
+            let mut defined = call.clone();
+            Arc::make_mut(&mut defined.function).result = TypePattern::Exact(row.clone());
+            self.catalog().routine(&defined, self.statement.environment)?
+        } else {
+            self.catalog().routine(call, self.statement.environment)?
         };
         if let Err(rejection) = self.catalog().check_routine_call(call, self.statement.environment) {
             self.denied_calls.push(DeniedCall { kernel: Arc::clone(&kernel), rejection });

@@ -20,6 +20,7 @@ use meridian_planner_logical::plan::is_built_in;
 use meridian_planner_logical::stored::ExpressionScope;
 use meridian_planner_plpgsql::cache::RoutineBody;
 use meridian_planner_plpgsql::frame::CallFrame;
+use meridian_planner_syntax::body_names::qualify_body;
 use meridian_planner_syntax::name::QualifiedName;
 use meridian_planner_syntax::routines::literal;
 use meridian_planner_syntax::routines::routine::{ParameterMode, RoutineDefinition, RoutineName, RoutineParameter};
@@ -27,6 +28,7 @@ use meridian_planner_syntax::routines::statement::{RoutineChange, RoutineDdl};
 use meridian_planner_syntax::trees::parse_query_text;
 use meridian_proto::command::MetaCommand;
 use meridian_proto::object::{ObjectComment, ObjectKind, SchemaObject, StoredRoutine};
+use meridian_proto::pending_ddl::pending_ddl_of;
 use meridian_proto::release::ClusterVersion;
 use meridian_proto::sqlstate::{
     DUPLICATE_FUNCTION, INVALID_FUNCTION_DEFINITION, UNDEFINED_COLUMN, UNDEFINED_FUNCTION, UNDEFINED_OBJECT,
@@ -115,6 +117,8 @@ impl Session {
             return Ok(());
         };
         match interpreter.describe(&CallFrame::of_call(callee, callee.types.iter().map(Datum::null).collect()), query) {
+            // Each call defines the columns of such a function.
+            Ok(_) if callee.result == DeclarationType::Record => Ok(()),
             Ok(Some(columns)) if matches!(columns.as_slice(), [BoundField { value_type: ExprType::Record(row), .. }] if row.fields.len() == callee.columns().len()) => {
                 Ok(())
             }
@@ -234,6 +238,9 @@ fn resolved(mut routine: RoutineDefinition, catalog: &StatementCatalog) -> Resul
         *name = catalog.stored_type_name(name)?;
     }
     catalog.complete_aggregate(&mut routine)?;
+    if std::mem::take(&mut routine.has_atomic_body) {
+        routine.body = with_schemas(&routine.body, catalog)?;
+    }
     let implied =
         match routine.parameters.iter().filter(|parameter| parameter.is_output()).collect::<Vec<_>>().as_slice() {
             [] => None,
@@ -251,8 +258,12 @@ fn resolved(mut routine: RoutineDefinition, catalog: &StatementCatalog) -> Resul
     let callee = catalog.resolve_types(0, routine)?;
     check_pseudo_types(&callee, catalog)?;
     match callee.result {
+        DeclarationType::Record if callee.routine.aggregate.is_some() => {
+            Err(SqlError::unsupported("an aggregate cannot return record").with_hint("Create a composite type."))
+        }
         DeclarationType::Record => {
-            Err(SqlError::unsupported("RETURNS record needs OUT parameters").with_hint("Use RETURNS TABLE."))
+            catalog.view.cluster_version().require(ClusterVersion::THIRD, "RETURNS record without OUT parameters")?;
+            Ok(callee)
         }
         DeclarationType::Trigger if callee.routine.language == "sql" => {
             Err(invalid("SQL functions cannot return type trigger"))
@@ -262,6 +273,21 @@ fn resolved(mut routine: RoutineDefinition, catalog: &StatementCatalog) -> Resul
         }
         _ => Ok(callee),
     }
+}
+
+/// The statements of BEGIN ATOMIC mean the relations and functions that their creator sees, under any search path.
+fn with_schemas(body: &str, catalog: &StatementCatalog) -> Result<String, SqlError> {
+    let of_relation = |name: &QualifiedName| {
+        catalog.namespace_of(name).filter(|namespace| pending_ddl_of(namespace).is_none()).map(str::to_owned)
+    };
+    // The types of a call choose among the overloads of several schemas.
+    let of_function = |name: &QualifiedName| {
+        let routines = catalog.routines(name);
+        let namespace = &routines.first()?.namespace;
+        let is_certain = !is_built_in(&name.name) && routines.iter().all(|other| other.namespace == *namespace);
+        is_certain.then(|| namespace.clone())
+    };
+    qualify_body(body, &of_relation, &of_function)
 }
 
 /// A routine's definition shows each schema of its path as a string, where quotes would belong to the name.

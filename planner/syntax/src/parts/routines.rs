@@ -66,6 +66,8 @@ pub struct RoutineDefinition {
     pub returns_set: bool,
     pub language: String,
     pub body: String,
+    /// Whether the body was written as BEGIN ATOMIC. The session gives its names their schemas before it is stored.
+    pub has_atomic_body: bool,
     /// `STABLE` or `IMMUTABLE`; `None` for a volatile routine.
     pub stability: Option<&'static str>,
     pub is_strict: bool,

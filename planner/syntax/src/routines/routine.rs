@@ -7,6 +7,7 @@ use meridian_proto::sqlstate::{INVALID_FUNCTION_DEFINITION, INVALID_NAME};
 use sqlparser::tokenizer::Token;
 
 use super::aggregate::no_ordered_sets;
+use super::atomic_body::read_atomic_body;
 use super::reading::{ahead, enclosed, list, literal, name, qualified, string, text_until, until};
 use super::written_parts::{check_expression, check_type};
 use crate::grammar::SqlGrammar;
@@ -185,12 +186,31 @@ impl RoutineDefinition {
                 check_expression(value)?;
                 routine.language = "sql".to_owned();
                 body = Some(format!("SELECT {value}"));
+            } else if cursor.eat_word("begin") {
+                let statements = read_atomic_body(cursor)?;
+                routine.mark_atomic(body.is_some())?;
+                body = Some(statements);
             } else {
                 routine.read_option(cursor)?;
             }
         }
         routine.body = body.ok_or_else(|| SqlError::new(INVALID_FUNCTION_DEFINITION, "no function body specified"))?;
         Ok(routine)
+    }
+
+    /// Fails unless the definition may have a body of BEGIN ATOMIC.
+    fn mark_atomic(&mut self, has_other_body: bool) -> Result<(), SqlError> {
+        if has_other_body {
+            return Err(SqlError::new(INVALID_FUNCTION_DEFINITION, "duplicate function body specified"));
+        }
+        if !self.language.is_empty() && !self.language.eq_ignore_ascii_case("sql") {
+            let message = "inline SQL function body only valid for language SQL";
+            return Err(SqlError::new(INVALID_FUNCTION_DEFINITION, message));
+        }
+
+        self.language = "sql".to_owned();
+        self.has_atomic_body = true;
+        Ok(())
     }
 
     fn read_aggregate(cursor: &mut TokenCursor) -> Result<Self, SqlError> {
@@ -256,11 +276,6 @@ impl RoutineDefinition {
             "not" if cursor.eat_word("leakproof") => {}
             "not" if cursor.identifier().is_ok() => note_ignored("NOT before an option of a routine"),
             "external" => {}
-            "begin" => {
-                return Err(
-                    SqlError::unsupported("BEGIN ATOMIC is not supported").with_hint("Write the body as a string.")
-                );
-            }
             word @ ("window" | "transform" | "support" | "depends") => {
                 return Err(SqlError::unsupported(format!("{} is not supported for functions", word.to_uppercase())));
             }
