@@ -210,6 +210,18 @@ impl DdlExecutor<'_> {
         DefinitionPrinter::new(&self.session.planning(catalog), catalog).set_value(table, name, &value)
     }
 
+    /// The rows keep the values that were generated for them.
+    pub(super) fn drop_expression(&mut self, mut table: Table, name: &str, if_exists: bool) -> Result<(), SqlError> {
+        let column = named_column(&table, name)?.id;
+        if !matches!(table.generated(column), Some(GeneratedKind::Stored(_))) {
+            let message = format!("column \"{name}\" of relation \"{}\" is not a stored generated column", table.name);
+            return self.session.skip_if(if_exists, SqlError::new(OBJECT_NOT_IN_PREREQUISITE_STATE, message));
+        }
+
+        table.generated.retain(|generated| generated.column != column);
+        self.session.queue_table(table)
+    }
+
     pub(super) async fn add_identity(
         &mut self,
         before: Table,

@@ -100,6 +100,13 @@ impl DdlExecutor<'_> {
                 self.check_view_clauses(&view, catalog)?;
                 self.queue_altered(SchemaObject { kind: ObjectKind::View(view), ..object.clone() })
             }
+            (ObjectChange::RenameColumn { .. }, _) if object.continuous().is_some() => {
+                Err(SqlError::new(WRONG_OBJECT_TYPE, format!("\"{}\" is a continuous aggregate", object.name))
+                    .with_hint("Use ALTER MATERIALIZED VIEW."))
+            }
+            (ObjectChange::RenameColumn { from, to }, ObjectKind::View(view)) if view.materialized.is_none() => {
+                Box::pin(self.rename_view_column(object, view, from, to, catalog)).await
+            }
             (ObjectChange::Sequence(change), ObjectKind::Sequence(was)) => {
                 let mut sequence = change.alter(was)?;
                 self.session.lock_sequence(object).await?;

@@ -13,7 +13,7 @@ use meridian_planner_syntax::statements::alter_table::{NewType, TableAction, Tab
 use meridian_planner_syntax::statements::constraints::{ConstraintSpec, SpecKind, WrittenConstraint};
 use meridian_proto::TableId;
 use meridian_proto::catalog::Table;
-use meridian_proto::constraint::Constraint;
+use meridian_proto::constraint::{Constraint, ConstraintKind, ConstraintTiming};
 use meridian_proto::object::ObjectKind;
 use meridian_proto::pending_ddl::pending_ddl_of;
 use meridian_proto::sqlstate::{
@@ -94,6 +94,9 @@ impl DdlExecutor<'_> {
         catalog.check_owner(object.oid, kind_of(&object).word(), &object.name)?;
         let change = match change.actions.as_slice() {
             [TableAction::RenameTable { to, .. }] => ObjectChange::Rename(to.clone()),
+            [TableAction::RenameColumn { from, to }] if matches!(object.kind, ObjectKind::View(_)) => {
+                ObjectChange::RenameColumn { from: from.clone(), to: to.clone() }
+            }
             [TableAction::SetSchema { to }] => ObjectChange::Move(to.clone()),
             [TableAction::ViewOptions(changes)] => ObjectChange::ViewOptions(changes.clone()),
             [TableAction::Own { owner }] => ObjectChange::Own(owner.clone()),
@@ -143,6 +146,8 @@ impl DdlExecutor<'_> {
                 self.add_identity(table, column, *is_always, sequence, &catalog).await
             }
             TableAction::AlterIdentity { column, change } => self.alter_identity(table, column, change, &catalog).await,
+            TableAction::DropExpression { column, if_exists } => self.drop_expression(table, column, *if_exists),
+            TableAction::SetTiming { name, timing } => self.session.queue_table(with_timing(table, name, *timing)?),
             TableAction::RenameTable { to, .. } => {
                 self.move_table(&table, Table { name: to.clone(), ..table.clone() }, &catalog).await
             }
@@ -334,6 +339,7 @@ fn pass(action: &TableAction) -> u8 {
     match action {
         TableAction::DropColumn { .. }
         | TableAction::DropConstraint { .. }
+        | TableAction::DropExpression { .. }
         | TableAction::SetDefault { default: None, .. }
         | TableAction::SetNotNull { not_null: false, .. } => 0,
         TableAction::SetType(_) => 1,
@@ -344,6 +350,18 @@ fn pass(action: &TableAction) -> u8 {
 
 fn new_type(action: &TableAction) -> Option<&NewType> {
     if let TableAction::SetType(new) = action { Some(new) } else { None }
+}
+
+fn with_timing(mut table: Table, name: &str, timing: ConstraintTiming) -> Result<Table, SqlError> {
+    let found = table.constraints.iter_mut().find(|constraint| constraint.name == name);
+    let constraint = found.ok_or_else(|| no_constraint(name, &table.name))?;
+    let ConstraintKind::Foreign(foreign) = &mut constraint.kind else {
+        let message = format!("constraint \"{name}\" of relation \"{}\" is not a foreign key constraint", table.name);
+        return Err(SqlError::new(WRONG_OBJECT_TYPE, message));
+    };
+
+    foreign.timing = timing;
+    Ok(table)
 }
 
 pub(crate) fn with_constraint_renamed(mut table: Table, from: &str, to: &str) -> Result<Table, SqlError> {

@@ -206,10 +206,12 @@ pub(crate) fn defined(
         generated: Vec::new(),
     };
     let (mut sequences, mut specs) = (Vec::new(), Vec::new());
-    if let Some(like) = &create.like {
-        copy_like(like, &mut table, &mut sequences, &mut specs, catalog)?;
-    }
+    let mut likes = create.likes.iter().peekable();
     for (position, column) in create.columns.iter().enumerate() {
+        while let Some(like) = likes.next_if(|like| like.position == position) {
+            copy_like(like, &mut table, &mut sequences, &mut specs, catalog)?;
+        }
+
         let (own, id) = (ColumnId(position as u16 + 1), ColumnId(table.schema.columns.len() as u16 + 1));
         check_column_name(&table, &column.name)?;
         let mut column = Column { id, missing: None, ..column.clone() };
@@ -226,6 +228,10 @@ pub(crate) fn defined(
         table.generated.extend(generated.map(|generated| GeneratedColumn { column: id, kind: generated.kind.clone() }));
         table.schema.columns.push(column);
     }
+    for like in likes {
+        copy_like(like, &mut table, &mut sequences, &mut specs, catalog)?;
+    }
+
     table.last_column = ColumnId(table.schema.columns.len() as u16);
     Ok((table, sequences, specs))
 }
@@ -241,7 +247,9 @@ fn copy_like(
     catalog.check_table(&model, Privileges::SELECT)?;
     let mut model = Arc::unwrap_or_clone(model);
     unqualify_columns(&mut model);
-    for (id, original) in (1..).map(ColumnId).zip(&model.schema.columns) {
+    for original in &model.schema.columns {
+        check_column_name(table, &original.name)?;
+        let id = ColumnId(table.schema.columns.len() as u16 + 1);
         let kind = model.generated(original.id);
         let default = original.default.clone().filter(|_| like.includes("defaults") && kind.is_none());
         let mut column = Column { id, default, missing: None, ..original.clone() };

@@ -21,9 +21,10 @@ use meridian_planner_syntax::type_names::types_in;
 use meridian_proto::catalog::Table;
 use meridian_proto::command::MetaCommand;
 use meridian_proto::object::{ObjectKind, SchemaObject, View};
+use meridian_proto::sqlstate::DUPLICATE_COLUMN;
 
-use super::DdlExecutor;
 use super::dependents::{is_relation, views_of};
+use super::{DdlExecutor, no_column};
 
 /// A view with its bound query.
 pub(crate) struct DependentView {
@@ -119,6 +120,36 @@ impl DdlExecutor<'_> {
         self.session.queue_table(table)?;
         self.keep_meanings(readers, &name, &columns, naming).await?;
         let Some(naming) = naming else { return Ok(()) };
+        self.follow_column(policies, naming).await
+    }
+
+    /// The views and policies that read the column follow its new name.
+    pub(super) async fn rename_view_column(
+        &mut self,
+        object: &SchemaObject,
+        view: &View,
+        from: &str,
+        to: &str,
+        catalog: &StatementCatalog,
+    ) -> Result<(), SqlError> {
+        let position = view.columns.iter().position(|column| column == from);
+        let position = position.ok_or_else(|| no_column(from, &object.name))?;
+        if view.columns.iter().any(|column| column == to) {
+            let message = format!("column \"{to}\" of relation \"{}\" already exists", object.name);
+            return Err(SqlError::new(DUPLICATE_COLUMN, message));
+        }
+
+        let name = QualifiedName { schema: Some(object.namespace.clone()), name: object.name.clone() };
+        let readers = self.readers(&name, catalog);
+        let policies = self.policy_readers(&name, catalog);
+
+        let mut columns = view.columns.clone();
+        to.clone_into(&mut columns[position]);
+        let kind = ObjectKind::View(View { columns: columns.clone(), ..view.clone() });
+        self.session.queue_ddl(MetaCommand::AlterObject(SchemaObject { kind, ..object.clone() }))?;
+
+        let naming = ColumnNaming { relation: &name, from: Some(from), to };
+        self.keep_meanings(readers, &name, &columns, Some(naming)).await?;
         self.follow_column(policies, naming).await
     }
 

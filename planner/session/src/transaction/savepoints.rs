@@ -37,7 +37,13 @@ impl Session {
     pub(crate) fn release(&mut self, name: &str) -> Result<StatementOutcome, SqlError> {
         let open = self.block("RELEASE SAVEPOINT")?;
         let place = open.savepoint(name)?;
+        let was_read_only = open.savepoints[place].settings.is_on("transaction_read_only");
         open.savepoints.truncate(place);
+
+        // Unlike other settings, READ ONLY ends with its savepoint.
+        if !was_read_only && self.past().is_none() && self.is_read_only() {
+            self.settings().set("transaction_read_only", "off", true)?;
+        }
         Ok(done("RELEASE"))
     }
 

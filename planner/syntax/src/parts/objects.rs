@@ -34,6 +34,11 @@ pub enum ObjectChange {
     /// SET SCHEMA
     Move(String),
     ViewOptions(Vec<OptionChange>),
+    /// RENAME COLUMN of a view.
+    RenameColumn {
+        from: String,
+        to: String,
+    },
     RenameLabel {
         from: String,
         to: String,

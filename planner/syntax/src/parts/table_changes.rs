@@ -1,6 +1,7 @@
 //! The actions of ALTER TABLE, some of which also apply to views and sequences.
 
 use meridian_proto::SqlType;
+use meridian_proto::constraint::ConstraintTiming;
 use meridian_proto::modifier::TypeModifier;
 use meridian_proto::row_security::PolicyCommand;
 use sqlparser::ast::{self, SequenceOptions};
@@ -76,7 +77,17 @@ pub enum TableAction {
         column: String,
         change: IdentityChange,
     },
+    /// DROP EXPRESSION, after which a generated column is an ordinary one.
+    DropExpression {
+        column: String,
+        if_exists: bool,
+    },
     AddConstraint(WrittenConstraint),
+    /// ALTER CONSTRAINT of a foreign key.
+    SetTiming {
+        name: String,
+        timing: ConstraintTiming,
+    },
     /// ADD PRIMARY KEY or UNIQUE with USING INDEX. Without a name, the constraint takes that of the index.
     AdoptIndex {
         name: Option<String>,

@@ -62,8 +62,7 @@ pub struct CreateTable {
     pub user_types: Vec<(usize, QualifiedName)>,
     /// The names after COLLATE, by the position of their column.
     pub collations: Vec<(usize, QualifiedName)>,
-    /// The table whose columns come first.
-    pub like: Option<LikeClause>,
+    pub likes: Vec<LikeClause>,
     /// The WITH options of a hypertable; empty for a plain table.
     pub options: BTreeMap<String, String>,
     pub on_commit: OnCommit,
@@ -83,6 +82,8 @@ pub enum OnCommit {
 #[derive(Clone, Debug)]
 pub struct LikeClause {
     pub table: QualifiedName,
+    /// Number of the columns that the statement itself defines before the clause.
+    pub position: usize,
     /// Options such as `defaults` or `all` in their order, each with whether it is included.
     pub options: Vec<(String, bool)>,
 }

@@ -7,7 +7,7 @@ use sqlparser::tokenizer::Token;
 use super::columns::{is_generated_always, new_column, stored_type, user_type};
 use super::roles::role;
 use super::sequences::{identity_options, read_sequence_option};
-use super::written_constraints::{added_constraint, begins_constraint};
+use super::written_constraints::{added_constraint, begins_constraint, timing};
 use crate::leniency::SyntaxExtension;
 use crate::name::object_name;
 use crate::parser::{Parsed, Parser};
@@ -17,15 +17,13 @@ use crate::types::modifier;
 use crate::unbuilt::{INHERITANCE, PARTITIONING, unbuilt};
 
 /// The first words of the actions that PostgreSQL has and Meridian lacks.
-const UNBUILT_ACTIONS: [&[&str]; 13] = [
+const UNBUILT_ACTIONS: [&[&str]; 11] = [
     &["enable", "rule"],
     &["enable", "always"],
     &["enable", "replica"],
     &["enable", "trigger"],
     &["disable", "rule"],
     &["disable", "trigger"],
-    &["alter", "constraint"],
-    &["set", "unlogged"],
     &["set", "access", "method"],
     &["depends", "on", "extension"],
     &["no", "depends", "on", "extension"],
@@ -54,6 +52,8 @@ pub(super) fn table_action(parser: &mut Parser, noun: &str) -> Parsed<Vec<TableA
         removal(parser, noun)?
     } else if parser.eat_word("rename") {
         renaming(parser, noun)?
+    } else if parser.eat_words(&["alter", "constraint"]) {
+        TableAction::SetTiming { name: parser.folded_name()?, timing: timing(parser, true)? }
     } else if parser.eat_word("alter") {
         parser.eat_word(noun);
         let column = parser.folded_name()?;
@@ -145,7 +145,7 @@ pub(super) fn column_action(parser: &mut Parser, column: String) -> Parsed<Vec<T
         let change = IdentityChange::Drop { if_exists: parser.eat_words(&["if", "exists"]) };
         TableAction::AlterIdentity { column, change }
     } else if parser.eat_words(&["drop", "expression"]) {
-        return Err(unbuilt("ALTER COLUMN ... DROP EXPRESSION"));
+        TableAction::DropExpression { column, if_exists: parser.eat_words(&["if", "exists"]) }
     } else {
         let changes = identity_changes(parser)?.into_iter();
         return Ok(changes.map(|change| TableAction::AlterIdentity { column: column.clone(), change }).collect());

@@ -31,6 +31,11 @@ pub(crate) struct StorageParameter {
 impl StorageParameter {
     /// Whether the option only tunes PostgreSQL's heap, and so has no effect here.
     pub(crate) fn tunes_heap(&self) -> bool {
+        // No table has OIDs. Scripts for old versions of PostgreSQL say so.
+        if self.namespace.is_none() && self.name == "oids" {
+            return self.value.as_deref().is_some_and(|value| matches!(boolean(&self.name, value), Ok(false)));
+        }
+
         matches!(self.namespace.as_deref(), None | Some("toast"))
             && ([
                 "fillfactor",

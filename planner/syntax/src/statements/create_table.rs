@@ -107,14 +107,14 @@ fn elements(parser: &mut Parser) -> Result<CreateTable, SqlError> {
 
     // The constraints of columns come first, whatever their place in the list.
     let mut own_constraints = Vec::new();
-    table.like = like(parser)?;
-    let mut has_more = table.like.is_none() || parser.eat(&Token::Comma);
+    let first = parser.position();
+    let mut has_more = true;
     while has_more {
         if begins_constraint(parser) {
             let name = constraint_name(parser)?;
             own_constraints.push(table_constraint(parser, name)?);
-        } else if parser.is_word("like") && !is_column_named_like(parser) {
-            return Err(unbuilt("LIKE after a column"));
+        } else if parser.is_word("like") && (parser.position() == first || !is_column_named_like(parser)) {
+            table.likes.push(like(parser, table.columns.len())?);
         } else {
             table.add_column(new_column(parser)?)?;
         }
@@ -180,7 +180,7 @@ pub(crate) fn column_names(cursor: &mut TokenCursor) -> Result<Vec<String>, SqlE
     Ok(names)
 }
 
-fn like(cursor: &mut TokenCursor) -> Result<Option<LikeClause>, SqlError> {
+fn like(cursor: &mut TokenCursor, position: usize) -> Result<LikeClause, SqlError> {
     const OPTIONS: [&str; 10] = [
         "all",
         "comments",
@@ -193,9 +193,7 @@ fn like(cursor: &mut TokenCursor) -> Result<Option<LikeClause>, SqlError> {
         "statistics",
         "storage",
     ];
-    if !cursor.eat_word("like") {
-        return Ok(None);
-    }
+    cursor.expect_word("like")?;
     let (schema, name) = cursor.qualified()?;
     let mut options = Vec::new();
     while cursor.is_word("including") || cursor.is_word("excluding") {
@@ -206,7 +204,7 @@ fn like(cursor: &mut TokenCursor) -> Result<Option<LikeClause>, SqlError> {
         }
         options.push((cursor.any_word()?, is_included));
     }
-    Ok(Some(LikeClause { table: QualifiedName { schema, name }, options }))
+    Ok(LikeClause { table: QualifiedName { schema, name }, position, options })
 }
 
 /// Removes WITH [NO] DATA from the end. Also returns whether the new table gets rows.

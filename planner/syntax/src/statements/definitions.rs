@@ -59,6 +59,12 @@ pub(crate) fn alter_object(cursor: &mut TokenCursor, kind: SchemaObjectKind) -> 
         _ if cursor.eat_words(&["rename", "to"]) => ObjectChange::Rename(cursor.identifier()?),
         SchemaObjectKind::Index if skips_options(cursor)? || tuning_action(cursor)?.is_some() => ObjectChange::Tune,
         SchemaObjectKind::View if changes_options(cursor) => ObjectChange::ViewOptions(option_changes(cursor)?),
+        SchemaObjectKind::View if cursor.eat_word("rename") => {
+            cursor.eat_word("column");
+            let from = cursor.identifier()?;
+            cursor.expect_word("to")?;
+            ObjectChange::RenameColumn { from, to: cursor.identifier()? }
+        }
         SchemaObjectKind::View if cursor.is_word("alter") => {
             return Err(SqlError::unsupported("defaults of a view's columns are not supported"));
         }

@@ -88,13 +88,14 @@ fn dropped_names(parser: &mut Parser) -> Parsed<()> {
 /// Reads an action of ALTER TABLE if it only tunes, and else nothing. Returns the column that it names, if any.
 pub(crate) fn tuning_action(cursor: &mut TokenCursor) -> Result<Option<Option<String>>, SqlError> {
     let named: [&[&str]; 3] = [&["set", "tablespace"], &["cluster", "on"], &["replica", "identity", "using", "index"]];
-    let whole: [&[&str]; 7] = [
+    let whole: [&[&str]; 8] = [
         &["replica", "identity", "default"],
         &["replica", "identity", "full"],
         &["replica", "identity", "nothing"],
         &["set", "without", "cluster"],
         &["set", "without", "oids"],
         &["set", "logged"],
+        &["set", "unlogged"],
         &["set", "access", "method", "heap"],
     ];
     let start = cursor.position();

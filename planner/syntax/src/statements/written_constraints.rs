@@ -238,7 +238,7 @@ fn key_timing(parser: &mut Parser, is_of_table: bool) -> Parsed<()> {
 }
 
 /// Reads the attributes at the end of a key or a foreign key.
-fn timing(parser: &mut Parser, is_of_table: bool) -> Parsed<ConstraintTiming> {
+pub(super) fn timing(parser: &mut Parser, is_of_table: bool) -> Parsed<ConstraintTiming> {
     let attributes = attributes(parser, is_of_table)?;
     if attributes.has_no_inherit {
         return Err(SqlError::unsupported("only CHECK constraints can be marked NO INHERIT"));
