@@ -1,5 +1,8 @@
 //! Stops a load whose rows the table has already, although neither the list of files nor a comparison would show it.
 
+use std::iter::StepBy;
+use std::ops::Range;
+
 use meridian_planner_files::load::{FileCopy, LoadOptions, TablePlan, TargetColumn, quoted};
 
 use super::ledger::FileHistory;
@@ -12,22 +15,46 @@ const SAMPLE_FILES_MAX: usize = 16;
 /// Most rows of a file that are looked up. They are spread over the file, since retention may have dropped its start.
 const SAMPLE_ROWS_MAX: u64 = 1000;
 
-/// Rejects files that another role has loaded, or whose table was restored without its list. It runs before any file
-/// is noted, since a list that knows the table is trusted.
+/// The rows of a file that this role has not loaded. There is at least one.
+struct DueRows<'a> {
+    target: &'a TargetTable<'a>,
+    computed: Option<&'a TargetColumn>,
+    copy: &'a FileCopy,
+    options: &'a LoadOptions,
+    /// The position of the first of them.
+    start: u64,
+}
+
+/// Rejects rows that another role has loaded, or whose table was restored without its list. It runs before any file
+/// is sent, since a later file of the run may have equal rows of its own.
 pub(super) async fn check_not_loaded(
     target: &TargetTable<'_>,
     plan: &TablePlan,
     histories: &[FileHistory],
     options: &LoadOptions,
 ) -> Result<(), CommandFailure> {
-    let is_new = |(copy, history): &(&FileCopy, &FileHistory)| **history == FileHistory::New && copy.file.row_count > 0;
-    let copies: Vec<_> = plan.copies.iter().zip(histories).filter(is_new).collect();
-    for (copy, _) in copies.iter().step_by(copies.len().div_ceil(SAMPLE_FILES_MAX).max(1)) {
-        if has_sample(target, plan, copy, options).await? {
+    let mut due = Vec::new();
+    for (copy, history) in plan.copies.iter().zip(histories) {
+        let start = match history {
+            FileHistory::New => 0,
+            FileHistory::Grown(row_count) => *row_count,
+            _ => continue,
+        };
+        if start < copy.file.row_count {
+            due.push(DueRows { target, computed: plan.computed.as_ref(), copy, options, start });
+        }
+    }
+
+    for rows in due.iter().step_by(due.len().div_ceil(SAMPLE_FILES_MAX).max(1)) {
+        let (is_loaded, other_flag) = match rows.start {
+            0 => (rows.has_loaded_file().await?, "--again to load all"),
+            _ => (rows.has_loaded_growth().await?, "--on-conflict skip if they are new rows with equal values"),
+        };
+        if is_loaded {
             return Err(CommandFailure::failed(format!(
                 "{}: {} has rows of this file, which this role has not loaded: use --missing to load only the \
-                 others, or --again to load all",
-                copy.file.input.name, target.name
+                 others, or {other_flag}",
+                rows.copy.file.input.name, target.name
             )));
         }
     }
@@ -54,21 +81,45 @@ pub(super) async fn check_not_widened(
     )))
 }
 
-async fn has_sample(
-    target: &TargetTable<'_>,
-    plan: &TablePlan,
-    copy: &FileCopy,
-    options: &LoadOptions,
-) -> Result<bool, CommandFailure> {
-    let step = copy.file.row_count.div_ceil(SAMPLE_ROWS_MAX);
-    let mut compared: Vec<_> = copy.columns().map(|column| column.name.clone()).collect();
-    compared.retain(|name| plan.computed.as_ref().is_none_or(|computed| computed.name != *name));
+impl DueRows<'_> {
+    async fn has_loaded_file(&self) -> Result<bool, CommandFailure> {
+        // Where the list knows the table, new files are the rule. Their first row saves a pass over each.
+        if !self.target.has_unlisted_rows && self.count_known(0..1).await? == 0 {
+            return Ok(false);
+        }
 
-    let staged = StagedFile::send_each(step, target, copy, options).await?;
-    let known_count = staged.count_known(&compared, "true").await?;
-    target.roll_back().await?;
+        // Rows without a time may well recur.
+        let known_count = self.count_known(self.sample()).await?;
+        let has_time = self.copy.columns().any(TargetColumn::is_instant);
+        Ok(if has_time { known_count > 0 } else { known_count == self.sample().count() as u64 })
+    }
 
-    // Rows without a time may well recur.
-    let has_time = copy.columns().any(TargetColumn::is_instant);
-    Ok(if has_time { known_count > 0 } else { known_count == copy.file.row_count.div_ceil(step) })
+    async fn has_loaded_growth(&self) -> Result<bool, CommandFailure> {
+        if self.count_known(self.sample()).await? == 0 {
+            return Ok(false);
+        }
+
+        // A new row may repeat an earlier one of its file, so the equal rows are counted.
+        let staged = StagedFile::send(self.target, self.computed, self.copy, self.options).await?;
+        let missing_count = staged.count_missing(self.start).await?;
+        self.target.roll_back().await?;
+        Ok(self.start + missing_count < self.copy.file.row_count)
+    }
+
+    /// The positions of the first row, and of others at even distances.
+    fn sample(&self) -> StepBy<Range<u64>> {
+        let end = self.copy.file.row_count;
+        (self.start..end).step_by((end - self.start).div_ceil(SAMPLE_ROWS_MAX) as usize)
+    }
+
+    /// The number of the rows at these positions that equal a row of the table.
+    async fn count_known(&self, positions: impl Iterator<Item = u64>) -> Result<u64, CommandFailure> {
+        let mut compared: Vec<_> = self.copy.columns().map(|column| column.name.clone()).collect();
+        compared.retain(|name| self.computed.is_none_or(|computed| computed.name != *name));
+
+        let staged = StagedFile::send_some(positions, self.target, self.copy, self.options).await?;
+        let known_count = staged.count_known(&compared, "true").await?;
+        self.target.roll_back().await?;
+        Ok(known_count)
+    }
 }

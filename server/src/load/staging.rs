@@ -43,7 +43,7 @@ impl<'a> StagedFile<'a> {
         copy: &'a FileCopy,
         options: &LoadOptions,
     ) -> Result<Self, CommandFailure> {
-        let mut staged = Self::send_each(1, target, copy, options).await?;
+        let mut staged = Self::send_some(0.., target, copy, options).await?;
         if let (Some(column), Some(expression)) = (computed, &options.time_expression) {
             let value = staged.compute_time(column, expression, options).await?;
             staged.values.retain(|(replaced, _)| replaced.name != column.name);
@@ -52,9 +52,9 @@ impl<'a> StagedFile<'a> {
         Ok(staged)
     }
 
-    /// Sends the first row, and each that lies `step` rows further.
-    pub(super) async fn send_each(
-        step: u64,
+    /// Sends the rows at these ascending positions.
+    pub(super) async fn send_some(
+        positions: impl Iterator<Item = u64>,
         target: &'a TargetTable<'a>,
         copy: &'a FileCopy,
         options: &LoadOptions,
@@ -68,7 +68,7 @@ impl<'a> StagedFile<'a> {
 
         let values = copy.columns().map(|column| (column, quoted(&column.name))).collect();
         let staged = Self { target, copy, values };
-        staged.send_rows(step, options).await?;
+        staged.send_rows(positions, options).await?;
         Ok(staged)
     }
 
@@ -95,6 +95,14 @@ impl<'a> StagedFile<'a> {
         Ok(found.get::<_, i64>(0).unsigned_abs())
     }
 
+    /// The number of rows from the position `start` on that the table lacks.
+    pub(super) async fn count_missing(&self, start: u64) -> Result<u64, CommandFailure> {
+        let missing = self.select_missing().await?;
+        let query = format!("SELECT count(*) FROM ({missing}) AS missing WHERE _load_row >= {start}");
+        let found = self.target.client.query_one(&query, &[]).await.map_err(|error| self.reject(&error))?;
+        Ok(found.get::<_, i64>(0).unsigned_abs())
+    }
+
     /// The chunk interval for the computed times.
     pub(super) async fn pick_chunk_days(&self) -> Result<i64, CommandFailure> {
         let (_, time) = &self.values[self.values.len() - 1];
@@ -110,13 +118,10 @@ impl<'a> StagedFile<'a> {
         action: Option<ConflictAction>,
     ) -> Result<u64, CommandFailure> {
         let TargetTable { client, name: table, .. } = self.target;
-        let names: Vec<_> = self.values.iter().map(|(column, _)| quoted(&column.name)).collect();
-        let values: Vec<_> =
-            self.values.iter().zip(&names).map(|((_, value), name)| format!("{value} AS {name}")).collect();
-        let mut rows = format!("SELECT _load_row, {} FROM {STAGE}", values.join(", "));
-        rows = match filter {
-            RowFilter::After(row_count) => format!("{rows} WHERE _load_row >= {row_count}"),
-            RowFilter::Missing => self.select_missing(&rows, &names.join(", ")).await?,
+        let names = self.quoted_names();
+        let mut rows = match filter {
+            RowFilter::After(row_count) => format!("{} WHERE _load_row >= {row_count}", self.select_all()),
+            RowFilter::Missing => self.select_missing().await?,
         };
 
         let conflict = match action {
@@ -139,19 +144,19 @@ impl<'a> StagedFile<'a> {
         client.execute(&insert, &[]).await.map_err(|error| self.reject(&error))
     }
 
-    async fn send_rows(&self, step: u64, options: &LoadOptions) -> Result<(), CommandFailure> {
+    async fn send_rows(
+        &self,
+        positions: impl Iterator<Item = u64>,
+        options: &LoadOptions,
+    ) -> Result<(), CommandFailure> {
         let sink = self.target.client.copy_in::<_, Bytes>(&format!("COPY {STAGE} FROM STDIN")).await;
         let mut sink = Box::pin(sink.tried(&format!("load {}", self.copy.file.input.name))?);
         let mut block = Vec::new();
-        let mut position = 0u64;
         let mut sent = Ok(());
         let written = tokio::task::block_in_place(|| {
-            self.copy.write_rows(options, |line, row| {
-                if position.is_multiple_of(step) {
-                    write!(block, "{position}\t{line}\t").expect("a vector takes all bytes");
-                    block.extend_from_slice(row);
-                }
-                position += 1;
+            self.copy.write_rows_at(positions, options, |position, line, row| {
+                write!(block, "{position}\t{line}\t").expect("a vector takes all bytes");
+                block.extend_from_slice(row);
                 if block.len() >= BLOCK_BYTES {
                     sent = Handle::current().block_on(sink.send(std::mem::take(&mut block).into()));
                 }
@@ -233,12 +238,25 @@ impl<'a> StagedFile<'a> {
         changes.finish().map_err(locate)
     }
 
+    fn quoted_names(&self) -> Vec<String> {
+        self.values.iter().map(|(column, _)| quoted(&column.name)).collect()
+    }
+
+    fn select_all(&self) -> String {
+        let values: Vec<_> =
+            self.values.iter().map(|(column, value)| format!("{value} AS {}", quoted(&column.name))).collect();
+        format!("SELECT _load_row, {} FROM {STAGE}", values.join(", "))
+    }
+
     /// Rows are compared as text, since some types have no equality. Only the file's range of time is read.
-    async fn select_missing(&self, rows: &str, names: &str) -> Result<String, CommandFailure> {
+    /// Of equal rows, the last ones are missing.
+    async fn select_missing(&self) -> Result<String, CommandFailure> {
+        let rows = self.select_all();
+        let names = self.quoted_names().join(", ");
         let within = self.select_time_range().await?;
         Ok(format!(
             "SELECT * FROM (
-                SELECT *, row_number() OVER (PARTITION BY _load_text) AS _load_rank
+                SELECT *, row_number() OVER (PARTITION BY _load_text ORDER BY _load_row) AS _load_rank
                 FROM (SELECT *, ROW({names})::text AS _load_text FROM ({rows}) AS staged) AS spelled
             ) AS ranked LEFT JOIN (
                 SELECT ROW({names})::text AS _load_text, count(*) AS _load_count FROM {} WHERE {within} GROUP BY 1

@@ -58,7 +58,7 @@ pub(super) async fn load_table(
     let mut load = TableLoad { is_new: target.columns.is_none(), target, args, options };
     let Some(mut plan) = load.plan_or_finish(due, loaded).await? else { return Ok(()) };
     let has_rule = args.again || args.missing || args.on_conflict.is_some();
-    if load.target.has_unlisted_rows && load.target.can_compare && !has_rule {
+    if (load.target.has_unlisted_rows || load.target.is_shared) && load.target.can_compare && !has_rule {
         check_not_loaded(&load.target, &plan, &due_histories, &load.options).await?;
     }
 

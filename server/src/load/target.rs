@@ -22,7 +22,9 @@ const ENUM_LABELS: &str = "SELECT attname::text, array_agg(enumlabel::text)
 /// The bits 1, 2 and 4 of a trigger's type mean FOR EACH ROW, BEFORE and INSERT.
 const ACCESS: &str = "SELECT has_table_privilege($1::text, 'SELECT') AND NOT row_security_active($1::text),
     has_database_privilege(current_database(), 'TEMPORARY'),
-    EXISTS (SELECT FROM pg_trigger WHERE tgrelid = to_regclass($1::text) AND (tgtype & 7) = 7 AND tgenabled <> 'D')";
+    EXISTS (SELECT FROM pg_trigger WHERE tgrelid = to_regclass($1::text) AND (tgtype & 7) = 7 AND tgenabled <> 'D'),
+    EXISTS (SELECT FROM pg_roles WHERE rolname <> current_user AND rolname !~ '^pg_'
+            AND has_any_column_privilege(oid, $1::text, 'INSERT'))";
 /// The columns of each unique key that has no condition and no expression, the primary key first.
 const KEYS: &str = "SELECT array_agg(attname::text)
     FROM pg_index JOIN pg_attribute ON attrelid = indrelid AND attnum = ANY (indkey)
@@ -42,6 +44,8 @@ pub(super) struct TargetTable<'a> {
     pub may_change_rows: bool,
     /// Whether the table has rows, although the list has no file for it.
     pub has_unlisted_rows: bool,
+    /// Whether the table has rows, and another role may insert some. Its loads are missing from this role's list.
+    pub is_shared: bool,
     enum_labels: HashMap<String, Vec<String>>,
 }
 
@@ -58,6 +62,7 @@ impl<'a> TargetTable<'a> {
             can_compare: false,
             may_change_rows: false,
             has_unlisted_rows: false,
+            is_shared: false,
             enum_labels,
         };
         match table.open_ledger(flags).await {
@@ -168,11 +173,13 @@ impl<'a> TargetTable<'a> {
     async fn open_ledger(&mut self, flags: KeptFlags) -> Result<(), tokio_postgres::Error> {
         let mut is_empty = self.columns.is_none();
         let mut sees_all_rows = false;
+        let mut has_other_writers = false;
         if self.columns.is_some() {
             let access = self.client.query_one(ACCESS, &[&self.name]).await?;
             sees_all_rows = access.get(0);
             self.can_compare = sees_all_rows && access.get(1);
             self.may_change_rows = access.get(2);
+            has_other_writers = access.get(3);
         }
 
         let mut ledger = Ledger::open(self.client, self.name, flags).await?;
@@ -186,6 +193,7 @@ impl<'a> TargetTable<'a> {
         if !is_empty {
             ledger.read(self.client).await?;
             self.has_unlisted_rows = sees_all_rows && !ledger.knows_table();
+            self.is_shared = has_other_writers;
         }
         self.ledger = Some(ledger);
         Ok(())

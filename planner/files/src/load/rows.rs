@@ -149,11 +149,25 @@ impl FileCopy {
 
     /// Passes each row in COPY's text format to `visit`, with its line, until that returns false.
     pub fn write_rows(&self, options: &LoadOptions, mut visit: impl FnMut(u64, &[u8]) -> bool) -> Result<(), SqlError> {
+        self.write_rows_at(self.skipped_rows.., options, |_, line, row| visit(line, row))
+    }
+
+    /// Like [`Self::write_rows`], for the rows at these ascending positions. `visit` first gets the row's position.
+    pub fn write_rows_at(
+        &self,
+        positions: impl Iterator<Item = u64>,
+        options: &LoadOptions,
+        mut visit: impl FnMut(u64, u64, &[u8]) -> bool,
+    ) -> Result<(), SqlError> {
+        let mut positions = positions.peekable();
         let mut row = Vec::new();
         self.for_rows(options, |position, record| {
+            if positions.next_if_eq(&position).is_none() {
+                return Ok(positions.peek().is_some());
+            }
             row.clear();
             self.write_row(position, record, options, &mut row)?;
-            Ok(visit(record.line, &row))
+            Ok(visit(position, record.line, &row))
         })
     }
 

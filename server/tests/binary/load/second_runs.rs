@@ -192,6 +192,34 @@ async fn files_that_another_role_has_loaded_are_not_doubled() {
 }
 
 #[tokio::test]
+async fn roles_that_take_turns_double_no_rows() {
+    let site = LoadSite::start().await;
+    let load_as = |role: &str, arguments: &str| run(site.command(role, arguments)).code;
+    site.write("t/a", days(1..=1));
+    site.load("t");
+    site.sql.run("CREATE ROLE cron LOGIN; GRANT CREATE ON SCHEMA public TO cron; GRANT ALL ON t TO cron").await;
+    for (last, role) in [(2, "cron"), (3, "meridian"), (4, "cron"), (5, "meridian")] {
+        site.write("t/a", days(1..=last));
+        assert_eq!(load_as(role, "t"), Some(1), "{last}");
+        assert_eq!(load_as(role, "t --missing"), Some(0), "{last}");
+    }
+
+    site.write("t/b", days(6..=6));
+    assert_eq!(load_as("cron", "t/b --table t"), Some(0));
+    site.assert_fails("t", "t/b: \"t\" has rows of this file");
+    site.load("t --missing");
+    assert_eq!(numbers(&site, "t").await, "1 2 3 4 5 6");
+
+    // A row may repeat one of its own file. One that repeats a row of another file needs the flag.
+    site.write("t/b", days(6..=6) + "2024-01-06,6\n");
+    site.load("t");
+    site.write("t/a", days(1..=6));
+    site.assert_fails("t", "--on-conflict skip");
+    site.load("t --on-conflict skip");
+    assert_eq!(numbers(&site, "t").await, "1 2 3 4 5 6 6 6");
+}
+
+#[tokio::test]
 async fn rows_that_a_trigger_has_changed_are_not_doubled() {
     let site = LoadSite::start().await;
     site.sql
