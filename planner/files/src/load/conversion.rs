@@ -13,7 +13,7 @@ use meridian_proto::time::US_PER_DAY;
 use super::clock_changes::EarlierRows;
 use super::dates::{
     DateShape, find_short_year, has_clock, has_unordered_date, has_zone, is_compact, is_period, respelled,
-    with_shared_zone, write_compact, write_reordered,
+    spell_offset, with_shared_zone, write_compact, write_reordered,
 };
 use super::file::is_instant;
 use super::numbers::{count_decimals, parse, split_digits, write_number};
@@ -38,8 +38,8 @@ pub(super) struct ColumnConversion {
     pub epoch: Option<EpochUnit>,
     /// Whether the values get back the spaces that the reader has taken from them.
     pub keeps_spaces: bool,
-    /// Whether times without a zone are in UTC, whatever the zone of the load.
-    pub is_utc: bool,
+    /// The offset that the label gives to times without a zone, in seconds east. It overrides the zone of the load.
+    pub label_offset_s: Option<i32>,
     /// Whether it has local times, and the zone's clocks change between them.
     pub spans_clock_change: bool,
     pub earlier_rows: Vec<EarlierRows>,
@@ -65,7 +65,11 @@ impl ColumnConversion {
     ) -> Result<bool, String> {
         match &self.target.sql_type {
             _ if kind == CellKind::Null || kind == CellKind::Trimmed && value.is_empty() => return Ok(false),
-            _ if self.is_verbatim => out.extend_from_slice(value),
+            _ if self.is_verbatim => {
+                let start = out.len();
+                out.extend_from_slice(value);
+                self.add_label_offset(out, start);
+            }
             _ if options.is_null(value) => return Ok(false),
             SqlType::Text | SqlType::Varchar(_) | SqlType::Char(_) | SqlType::Packed(PackedType::Citext) => {
                 out.extend_from_slice(value)
@@ -84,14 +88,11 @@ impl ColumnConversion {
                     return Err(format!("a date would lose the time of {}", show_value(value)));
                 }
             }
-            SqlType::Timestamptz if self.is_utc => {
+            SqlType::Timestamp | SqlType::Timestamptz => {
                 let start = out.len();
                 self.write_instant(value.trim_ascii(), options, out)?;
-                if !has_zone(&out[start..]) && out[start..].iter().any(u8::is_ascii_digit) {
-                    out.extend_from_slice(b" UTC");
-                }
+                self.add_label_offset(out, start);
             }
-            SqlType::Timestamp | SqlType::Timestamptz => self.write_instant(value.trim_ascii(), options, out)?,
             SqlType::Time if has_zone(value) => {
                 return Err(format!("type time would lose the zone of {}", show_value(value)));
             }
@@ -107,6 +108,23 @@ impl ColumnConversion {
             _ => out.extend_from_slice(value),
         }
         Ok(true)
+    }
+
+    /// Whether the column's own values get the offset of its label. A clock only passes it on to a derived time.
+    pub(super) fn adds_label_offset(&self) -> bool {
+        self.label_offset_s.is_some() && self.target.sql_type == SqlType::Timestamptz
+    }
+
+    /// Completes the time that begins at `start`.
+    fn add_label_offset(&self, out: &mut Vec<u8>, start: usize) {
+        if let Some(east_s) = self.label_offset_s
+            && self.adds_label_offset()
+            && !has_zone(&out[start..])
+            && out[start..].iter().any(u8::is_ascii_digit)
+        {
+            out.push(b' ');
+            out.extend_from_slice(spell_offset(east_s).as_bytes());
+        }
     }
 
     /// Only zeros may follow the point of an integer.

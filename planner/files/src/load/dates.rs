@@ -257,6 +257,12 @@ pub(super) fn has_zone(value: &[u8]) -> bool {
     clock.any(|byte| b"+-".contains(byte) || (byte.is_ascii_alphabetic() && !b"AaPpMm".contains(byte)))
 }
 
+/// Spells an offset of whole minutes, such as `-04:00`.
+pub(super) fn spell_offset(east_s: i32) -> String {
+    let minutes = east_s.unsigned_abs() / 60;
+    format!("{}{:02}:{:02}", if east_s < 0 { '-' } else { '+' }, minutes / 60, minutes % 60)
+}
+
 /// Whether a zone like `IST` follows the clock.
 pub(super) fn has_abbreviation(value: &[u8]) -> bool {
     let mut words = value.split(|byte| *byte == b' ').skip_while(|word| !word.contains(&b':'));

@@ -8,11 +8,11 @@ use meridian_proto::SqlType;
 use meridian_proto::time::US_PER_DAY;
 
 use super::conversion::ColumnConversion;
-use super::dates::{DATE_ORDERS, LIKELY_SPREADSHEET_DAYS};
+use super::dates::{DATE_ORDERS, LIKELY_SPREADSHEET_DAYS, spell_offset};
 use super::file::{FileColumn, LoadFile, is_instant, may_spell_times};
-use super::labels::{is_id_label, is_time_label, names_utc, order_of, unit_of};
+use super::labels::{LabelZone, is_id_label, is_time_label, order_of, unit_of, zone_of};
 use super::numbers::NumberKind;
-use super::options::{AllowedLoss, EpochUnit, LoadOptions, show_value};
+use super::options::{AllowedLoss, EpochUnit, LoadOptions, bad_file, show_value};
 use super::profile::{DECIMAL_MARKS, ExampleValue, PossibleReadings, ValueClass, ValueSpelling};
 use super::target::TargetColumn;
 use super::time_text::YEARS;
@@ -120,8 +120,9 @@ impl ColumnInference<'_> {
             }
         }
         let key = self.column.key.clone();
-        let is_utc = target.sql_type == SqlType::Timestamptz && !is_verbatim && self.has_utc_beside_local_times();
-        let is_plain = key.is_none() && !is_utc && self.is_plain(&target.sql_type, mark);
+        let label_offset_s = self.label_offset_s(&target.sql_type)?;
+        let adds_offset = label_offset_s.is_some() && target.sql_type == SqlType::Timestamptz;
+        let is_plain = key.is_none() && !adds_offset && self.is_plain(&target.sql_type, mark);
         let conversion = ColumnConversion {
             position: *position,
             key,
@@ -131,9 +132,9 @@ impl ColumnInference<'_> {
             order,
             epoch,
             keeps_spaces: false,
-            is_utc,
+            label_offset_s,
             spans_clock_change: target.sql_type == SqlType::Timestamptz
-                && !is_utc
+                && !adds_offset
                 && self.has_local_clocks(epoch)
                 && self.spans_clock_change(),
             earlier_rows: Vec::new(),
@@ -172,8 +173,8 @@ impl ColumnInference<'_> {
             Some(unit) => (unit == EpochUnit::SpreadsheetDays, unit != EpochUnit::SpreadsheetDays),
             None => (self.has_compact_times(), false),
         };
-        let zone = if conversion.is_utc {
-            "times without a zone are in UTC, as the label says".to_owned()
+        let zone = if let Some(east_s) = conversion.label_offset_s {
+            format!("times without a zone have the offset {}, as the label says", spell_offset(east_s))
         } else {
             format!("times without a zone are in {} (--timezone)", self.options.format.time_zone.name())
         };
@@ -215,15 +216,41 @@ impl ColumnInference<'_> {
         }
     }
 
-    /// Whether the column's label says UTC, and `--timezone` is meant for another column.
-    fn has_utc_beside_local_times(&self) -> bool {
-        let is_local = |other: &FileColumn| {
-            let has = |spelling| other.profile.has_spelling(spelling);
-            has(ValueSpelling::NoZone) && has(ValueSpelling::Clock) && !names_utc(&other.label)
-        };
-        names_utc(&self.column.label)
-            && !self.options.format.time_zone.rules().is_utc()
-            && self.file.columns.iter().any(is_local)
+    /// The offset that the label gives to local times. `--timezone` overrides it, unless another column needs that.
+    fn label_offset_s(&self, sql_type: &SqlType) -> Result<Option<i32>, SqlError> {
+        let FileColumn { name, label, profile, declared, .. } = self.column;
+        let Some(zone) = zone_of(label) else { return Ok(None) };
+        let has_own_zones = profile.has_spelling(ValueSpelling::Zone) && !profile.has_spelling(ValueSpelling::NoZone);
+        if has_own_zones || *declared == Some(SqlType::Timestamptz) || *sql_type == SqlType::Timestamp {
+            return Ok(None);
+        }
+
+        if self.options.has_given_zone() {
+            let is_local = |other: &FileColumn| {
+                let has = |spelling| other.profile.has_spelling(spelling);
+                let is_apart = zone_of(&other.label).is_none_or(|own| own != zone && own != LabelZone::Offset(0));
+                has(ValueSpelling::NoZone) && has(ValueSpelling::Clock) && is_apart
+            };
+            return Ok(match zone {
+                LabelZone::Offset(east_s) if self.file.columns.iter().any(is_local) => Some(east_s),
+                _ => None,
+            });
+        }
+
+        let stop = |reason: &str| Err(bad_file(format!("{}, column {name}: {reason}", self.file.input.name)));
+        let has_times = is_time_label(label) || profile.has(ValueClass::Date) || profile.has(ValueClass::Time);
+        // An expression reads clocks and strings in the zone of the load.
+        let may_be_misread = has_times && self.options.time_expression.is_some() && *sql_type != SqlType::Timestamptz;
+        match zone {
+            LabelZone::Offset(0) => Ok(None),
+            LabelZone::Offset(east_s) if may_be_misread => stop(&format!(
+                "--time-expression would ignore the offset in its label: use --timezone {}",
+                spell_offset(east_s)
+            )),
+            LabelZone::Offset(east_s) => Ok(Some(east_s)),
+            LabelZone::Unclear if has_times => stop("the offset in its label is unclear: name it with --timezone"),
+            LabelZone::Unclear => Ok(None),
+        }
     }
 
     fn has_local_clocks(&self, epoch: Option<EpochUnit>) -> bool {

@@ -2,7 +2,7 @@
 
 use meridian_pgtypes::date_style::DateOrder;
 
-use super::options::EpochUnit;
+use super::options::{EpochUnit, parse_zone};
 
 const TIME_WORDS: [&str; 9] = ["time", "timestamp", "datetime", "date", "day", "datum", "epoch", "unix", "ts"];
 /// Words that make a time a length of time, as in `response_time`.
@@ -26,6 +26,15 @@ const DURATION_WORDS: [&str; 14] = [
 const AMOUNT_WORDS: [&str; 6] = ["amount", "bytes", "count", "per", "size", "volume"];
 const ID_WORDS: [&str; 8] = ["id", "code", "key", "no", "nr", "sku", "zip", "zipcode"];
 
+/// The zone that a label states for its times.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum LabelZone {
+    /// Seconds east of UTC.
+    Offset(i32),
+    /// An offset such as `UTC+5.3`, which has several readings.
+    Unclear,
+}
+
 /// Whether the numbers of a column are points in time.
 pub(super) fn is_time_label(label: &str) -> bool {
     let words = words_of(label);
@@ -46,8 +55,31 @@ pub(super) fn is_id_label(label: &str) -> bool {
     words != ["no"] && words.last().is_some_and(|last| ID_WORDS.contains(&last.as_str()))
 }
 
+/// The zone in a label such as `TimeUTC`, `Date Time, GMT-04:00` or `Time (+02:00)`.
+pub(super) fn zone_of(label: &str) -> Option<LabelZone> {
+    let lower = label.to_lowercase().replace('−', "-");
+    for (at, sign) in lower.match_indices(['+', '-']) {
+        let before = lower[..at].trim_end();
+        let rest = lower[at + 1..].trim_start();
+        let after = rest.trim_start_matches(|letter: char| letter.is_ascii_digit() || ":.,".contains(letter));
+        let size = rest[..rest.len() - after.len()].trim_end_matches([':', '.', ',']);
+        let follows_name = before.ends_with("utc") || before.ends_with("gmt");
+        let is_bracketed = before.ends_with(['(', '[']) && after.starts_with([')', ']']) && size.contains(':');
+        if size.is_empty() || !(follows_name || is_bracketed) {
+            continue;
+        }
+
+        let Some(east_s) = parse_zone(&format!("{sign}{size}")).and_then(|zone| zone.fixed_offset_s()) else {
+            return Some(LabelZone::Unclear);
+        };
+        // The zones of the tz database that are named like `Etc/GMT+5` count west.
+        return Some(LabelZone::Offset(if before.ends_with("etc/gmt") { -east_s } else { east_s }));
+    }
+    names_utc(label).then_some(LabelZone::Offset(0))
+}
+
 /// Whether a label says that its times are in UTC, as `TimeUTC` does, and `Time (GMT+2)` does not.
-pub(super) fn names_utc(label: &str) -> bool {
+fn names_utc(label: &str) -> bool {
     let is_utc = |word: &String| word.starts_with("utc") || word.ends_with("utc") || word.starts_with("gmt");
     let has_offset = label.as_bytes().windows(2).any(|pair| matches!(pair, [b'+' | b'-', b'0'..=b'9']));
     words_of(label).iter().any(is_utc) && !has_offset

@@ -115,6 +115,11 @@ impl LoadOptions {
         self.allowed_losses.contains(&loss)
     }
 
+    /// Whether `--timezone` names another zone than its default. `+00:00` is another one.
+    pub(super) fn has_given_zone(&self) -> bool {
+        self.format.time_zone.name() != "UTC"
+    }
+
     #[inline]
     pub(super) fn is_null(&self, value: &[u8]) -> bool {
         self.nulls.iter().any(|null| null.as_bytes() == value)

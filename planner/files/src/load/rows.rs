@@ -13,7 +13,7 @@ use meridian_proto::SqlType;
 
 use super::clock_changes::{ClockChanges, EarlierRows, shift_us_of};
 use super::conversion::{ColumnConversion, key_cell, parse_local_us, take_nanos};
-use super::dates::{has_clock, has_zone};
+use super::dates::{has_clock, has_zone, spell_offset};
 use super::file::LoadFile;
 use super::input::{BLOCK_BYTES, TextReader};
 use super::layout::TextLayout;
@@ -46,6 +46,7 @@ impl FileCopy {
         self.skipped_rows > 0
             || self.derived.is_some()
             || self.conversions.iter().any(|conversion| conversion.nanos.is_some())
+            || self.conversions.iter().any(|conversion| conversion.is_verbatim && conversion.adds_label_offset())
             || self.conversions.iter().any(|conversion| conversion.keeps_spaces || !conversion.earlier_rows.is_empty())
     }
 
@@ -66,7 +67,8 @@ impl FileCopy {
         }
 
         if let Some(mut time) = self.derived.take() {
-            if time.parts.has_clock() && !time.parts.is_utc() && options.format.time_zone.fixed_offset_s().is_none() {
+            let is_local = time.parts.has_clock() && time.parts.offset_s(&self.conversions).is_none();
+            if is_local && options.format.time_zone.fixed_offset_s().is_none() {
                 let local_us = |record: &TextRecord| time.parts.local_us(&self.conversions, record, options).ok();
                 time.earlier_rows = self.find_earlier_rows(&time.parts.columns(), &time.target, options, local_us)?;
             }
@@ -319,8 +321,8 @@ impl FileCopy {
             let local_us = parts.local_us(&self.conversions, record, options);
             let local_us = local_us.map_err(|reason| self.file.bad_value(record.line, &target.name, &reason))?;
             write_time(local_us, shift_us_of(earlier_rows, position), options, out);
-            if parts.is_utc() {
-                out.push(b'Z');
+            if let Some(east_s) = parts.offset_s(&self.conversions) {
+                out.extend_from_slice(spell_offset(east_s).as_bytes());
             }
             out.push(b'\t');
         }
@@ -421,7 +423,7 @@ impl FileCopy {
             if conversion.is_verbatim && conversion.nanos.is_some() {
                 return Some((conversion.position, SqlType::Text));
             }
-            let is_final = conversion.is_verbatim && !conversion.spans_clock_change;
+            let is_final = conversion.is_verbatim && !conversion.spans_clock_change && !conversion.adds_label_offset();
             let sql_type = if is_final { &conversion.target.sql_type } else { &own.sql_type };
             Some((conversion.position, sql_type.clone()))
         });

@@ -9,6 +9,7 @@ use meridian_proto::modifier::cut_name;
 use meridian_proto::time::US_PER_DAY;
 
 use super::conversion::ColumnConversion;
+use super::dates::spell_offset;
 use super::derived_time::{find_label_time, suggest_recipes, try_recipe};
 use super::file::{FileColumn, LoadFile, is_instant};
 use super::inference::{ColumnInference, ReadingEvidence};
@@ -240,13 +241,15 @@ impl TablePlan {
     ) -> Result<(), SqlError> {
         let times = self.copies.iter().map(|copy| try_recipe(copy, recipe, target, is_guess, options));
         let times = times.collect::<Result<Vec<_>, _>>()?;
+        let offset_s = self.copies.iter().zip(&times).find_map(|(copy, time)| time.parts.offset_s(&copy.conversions));
         for (copy, time) in self.copies.iter_mut().zip(times) {
             copy.derived = Some(time);
         }
 
         let names: Vec<_> = recipe.iter().map(|(_, name)| name.as_str()).collect();
-        let zone = match recipe[0].0 {
-            TimePart::Epoch => ", as a count since 1970".to_owned(),
+        let zone = match (recipe[0].0, offset_s) {
+            (TimePart::Epoch, _) => ", as a count since 1970".to_owned(),
+            (_, Some(east_s)) => format!(", with the offset {} of a label", spell_offset(east_s)),
             _ if recipe.iter().any(|(part, _)| *part == TimePart::Week) => ", as the Monday of an ISO week".to_owned(),
             _ if has_clock(recipe) => format!(", in {}", options.format.time_zone.name()),
             _ => String::new(),

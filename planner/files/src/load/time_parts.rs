@@ -68,9 +68,16 @@ impl TimeParts {
         self.0.iter().any(|(part, _)| *part >= TimePart::Span)
     }
 
-    /// Whether the times are in UTC, whatever the zone of the load.
-    pub(super) fn is_utc(&self) -> bool {
-        self.0.iter().any(|(part, _)| *part == TimePart::Epoch)
+    /// The offset that the times have whatever the zone of the load, in seconds east.
+    pub(super) fn offset_s(&self, conversions: &[ColumnConversion]) -> Option<i32> {
+        if !self.has_clock() {
+            return None;
+        }
+        let offset_s_of = |(part, column): &(TimePart, usize)| match part {
+            TimePart::Epoch => Some(0),
+            _ => conversions[*column].label_offset_s,
+        };
+        self.0.iter().rev().find_map(offset_s_of)
     }
 
     pub(super) fn columns(&self) -> Vec<usize> {

@@ -83,6 +83,39 @@ async fn a_column_in_utc_stays_so_beside_local_times() {
 }
 
 #[tokio::test]
+async fn an_offset_in_a_label_is_the_zone_of_its_times() {
+    let site = LoadSite::start().await;
+    let cases = [
+        ("n,\"Date Time, GMT-04:00\"\n1,01/31/24 10:00:00 AM\n", "--datestyle mdy", "14:00:00+00"),
+        ("time (UTC+5:30)\n2024-01-31 10:00:00\n", "", "04:30:00+00"),
+        ("time UTC + 1 5min\n202401311000\n", "", "09:00:00+00"),
+        ("time [+02:00]\n2024-01-31 10:00\n", "", "08:00:00+00"),
+        ("time Etc/GMT+5\n2024-01-31 10:00\n", "", "15:00:00+00"),
+        ("Date,\"Time, GMT-0400\"\n2024-01-31,10:00:00\n", "", "14:00:00+00"),
+        // A value's own zone wins, and so does a flag that no other column needs.
+        ("time (UTC+1)\n2024-01-31 10:00Z\n", "", "10:00:00+00"),
+        ("time (UTC+1)\n1706695200\n", "", "10:00:00+00"),
+        ("time (UTC+1)\n2024-01-31 10:00\n", "--timezone +00:00", "10:00:00+00"),
+        ("time (UTC+1),utc\n2024-01-31 11:00,2024-01-31 10:00\n", "--timezone +01:00", "10:00:00+00"),
+        ("local,time (UTC+1)\n2024-01-31 18:00,2024-01-31 10:00\n", "--timezone Asia/Tokyo", "09:00:00+00"),
+    ];
+    for (index, (contents, flags, clock)) in cases.into_iter().enumerate() {
+        let rows = site.rows_of(&format!("f{index}"), contents, flags).await;
+        assert!(rows[0].ends_with(&format!("2024-01-31 {clock}")), "{contents}: {rows:?}");
+    }
+
+    let local = r#"COPY (SELECT timestamp '2024-01-31 10:00' AS "utc+1") TO STDOUT (FORMAT parquet)"#;
+    site.write("typed", copy_out(&site.sql, local).await);
+    site.load("typed --type utc+1=timestamptz");
+    assert_eq!(site.sql.one("TABLE typed").await, "2024-01-31 09:00:00+00");
+
+    site.write("unclear", "time (UTC+5.3)\n2024-01-31 10:00\n");
+    site.assert_fails("unclear", "name it with --timezone");
+    site.write("computed", "time (UTC-4)\n240131h10\n");
+    site.assert_fails("computed --time-expression to_timestamp(time_utc_4,'YYMMDDhHH24')", "--timezone -04:00");
+}
+
+#[tokio::test]
 async fn digits_are_no_local_time_and_no_month_by_mistake() {
     let site = LoadSite::start().await;
     let rows = site.rows_of("counted", "1700000000,1\n", "--timezone Asia/Tokyo").await;
