@@ -6,7 +6,7 @@ use std::io::Write;
 use bytes::Bytes;
 use futures::{SinkExt, TryStreamExt};
 use meridian_planner_files::load::{
-    ClockChanges, EarlierRows, FileCopy, LoadOptions, TargetColumn, pick_chunk_days, quoted,
+    AllowedLoss, ClockChanges, EarlierRows, FileCopy, LoadOptions, TargetColumn, pick_chunk_days, quoted,
 };
 use meridian_proto::SqlType;
 use tokio::runtime::Handle;
@@ -194,6 +194,9 @@ impl<'a> StagedFile<'a> {
             let place = self.copy.file.place(line.unsigned_abs());
             return Err(CommandFailure::failed(format!("{place}: --time-expression gives NULL")));
         }
+        if column.is_instant() && !options.allows(AllowedLoss::Rounding) {
+            self.check_no_rounding(column, expression).await?;
+        }
         if column.sql_type != SqlType::Timestamptz || options.format.time_zone.fixed_offset_s().is_some() {
             return Ok(time);
         }
@@ -207,6 +210,26 @@ impl<'a> StagedFile<'a> {
         };
         let shifts: String = self.find_earlier_rows(&time, options).await?.into_iter().map(shift).collect();
         Ok(if shifts.is_empty() { time } else { format!("({time} - CASE {shifts}ELSE interval '0' END)") })
+    }
+
+    /// Rejects a result that its column would round: a text with nanoseconds, or a time for a coarser type.
+    async fn check_no_rounding(&self, column: &TargetColumn, expression: &str) -> Result<(), CommandFailure> {
+        let TargetColumn { declared, sql_type, .. } = column;
+        let result = format!("({expression}\n)");
+        let mut is_rounded = format!("{result}::text ~ '[.][0-9]{{6}}0*[1-9]'");
+        if *sql_type == SqlType::Date || column.decimals().is_some() {
+            let exact = if *sql_type == SqlType::Timestamptz { "timestamptz" } else { "timestamp" };
+            is_rounded += &format!(" OR {result}::{declared}::{exact} <> {result}::{exact}");
+        }
+
+        let query = format!("SELECT min(_load_line) FROM {STAGE} WHERE {is_rounded}");
+        let found = self.target.client.query_one(&query, &[]).await.tried("compute --time-expression")?;
+        let Some(line) = found.get::<_, Option<i64>>(0) else { return Ok(()) };
+        Err(CommandFailure::failed(format!(
+            "{}: type {declared} would round the result of --time-expression: round it there, or use {}",
+            self.copy.file.place(line.unsigned_abs()),
+            AllowedLoss::Rounding.flag()
+        )))
     }
 
     /// An expression whose values depend on the session's zone gives local times. In UTC it shows them as they are.

@@ -9,7 +9,7 @@ use meridian_pgtypes::TimeZone;
 use meridian_pgtypes::date_style::DateOrder;
 
 use super::machine_times::MachineTime;
-use super::numbers::{parse, split_digits, split_plain, write_number};
+use super::numbers::{parse, split_digits, split_plain, to_plain, write_number};
 use super::options::EpochUnit;
 
 pub(super) const DATE_ORDERS: [DateOrder; 3] = [DateOrder::Mdy, DateOrder::Dmy, DateOrder::Ymd];
@@ -353,10 +353,7 @@ impl EpochUnit {
     pub(super) fn count_ns(self, number: &[u8]) -> Option<i128> {
         /// More decimals could overflow the product below.
         const DECIMALS_MAX: usize = 18;
-        let Some((whole, fraction)) = split_plain(number) else {
-            let count = parse::<f64>(number).filter(|count| count.abs() < 1e19)?;
-            return Some(count.trunc() as i128 * self.ns() + (count.fract() * self.ns() as f64) as i128);
-        };
+        let Some((whole, fraction)) = split_plain(number) else { return self.count_ns(&to_plain(number)?) };
 
         let decimals = &fraction[..fraction.len().min(DECIMALS_MAX)];
         let whole_ns = i128::from(parse::<u64>(whole)?) * self.ns();

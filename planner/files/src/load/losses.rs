@@ -11,14 +11,16 @@ use super::conversion::{ColumnConversion, parse_local_us};
 use super::dates::has_zone;
 use super::file::FileColumn;
 use super::nanoseconds::may_have_nanos;
-use super::numbers::{NumberKind, count_decimals, is_kept_by_float, is_kept_by_real, split_digits};
-use super::options::{AllowedLoss, LoadOptions, bad_file, show_value};
+use super::numbers::{NumberKind, count_decimals, is_kept_by_float, is_kept_by_real, parse, split_digits};
+use super::options::{AllowedLoss, EpochUnit, LoadOptions, bad_file, show_value};
 use super::profile::ValueSpelling;
 use super::rows::FileCopy;
 use super::target::TargetColumn;
 
 /// The decimals of a second that SQL's times have.
 const TIME_DECIMALS: i32 = 6;
+/// The decimals of a second that a time keeps together with its column of nanoseconds.
+const NANOS_DECIMALS: i32 = 9;
 
 /// A limit of a type that the values of a column may exceed.
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -29,6 +31,10 @@ enum TypeLimit {
     Scale(i32),
     /// Decimals of a second.
     Fraction(i32),
+    /// Whole nanoseconds of a count since 1970.
+    Count(EpochUnit),
+    /// The microseconds of `--time-expression`, whose result replaces the column.
+    Replaced,
     NoZone,
 }
 
@@ -39,16 +45,28 @@ struct ColumnCheck<'a> {
     exact: ColumnConversion,
 }
 
-/// Reads the file once more, but only if its profiles leave a loss open.
-pub(super) fn check_losses(copy: &FileCopy, options: &LoadOptions) -> Result<(), SqlError> {
+/// Reads the file once more, but only if its profiles leave a loss open. `computed` is the column that
+/// `--time-expression` fills.
+pub(super) fn check_losses(
+    copy: &FileCopy,
+    computed: Option<&TargetColumn>,
+    options: &LoadOptions,
+) -> Result<(), SqlError> {
     let mut checks = Vec::new();
     for (column, conversion) in copy.file.columns.iter().zip(&copy.conversions) {
         if !options.allows(AllowedLoss::Rounding) {
             check_stored_nanos(copy, column)?;
         }
-        let limits = [find_digit_limit(column, conversion), find_zone_limit(column, conversion)];
+        let is_replaced = computed.is_some_and(|time| time.is_instant() && time.name == conversion.target.name);
+        let limits = [
+            find_nanos_limit(column, conversion),
+            find_digit_limit(column, conversion),
+            find_zone_limit(column, conversion),
+            is_replaced.then_some(TypeLimit::Replaced),
+        ];
         for limit in limits.into_iter().flatten().filter(|limit| !options.allows(limit.loss())) {
-            checks.push(ColumnCheck { target: &conversion.target, limit, exact: keep_digits(column, conversion) });
+            let exact = keep_digits(column, conversion, limit);
+            checks.push(ColumnCheck { target: &conversion.target, limit, exact });
         }
     }
     if checks.is_empty() {
@@ -68,6 +86,16 @@ pub(super) fn check_losses(copy: &FileCopy, options: &LoadOptions) -> Result<(),
         }
         Ok(true)
     })
+}
+
+/// The limit of times that are too fine even for a column of nanoseconds.
+fn find_nanos_limit(column: &FileColumn, conversion: &ColumnConversion) -> Option<TypeLimit> {
+    let profile = &column.profile;
+    if conversion.target.is_instant() && profile.has_spelling(ValueSpelling::BeyondNanoseconds) {
+        return Some(TypeLimit::Fraction(NANOS_DECIMALS));
+    }
+    let has_fine_fractions = profile.marks.first.is_some() && may_have_nanos(column, conversion);
+    if has_fine_fractions { conversion.epoch.map(TypeLimit::Count) } else { None }
 }
 
 fn find_digit_limit(column: &FileColumn, conversion: &ColumnConversion) -> Option<TypeLimit> {
@@ -118,8 +146,11 @@ fn check_stored_nanos(copy: &FileCopy, column: &FileColumn) -> Result<(), SqlErr
     )))
 }
 
-fn keep_digits(column: &FileColumn, conversion: &ColumnConversion) -> ColumnConversion {
+fn keep_digits(column: &FileColumn, conversion: &ColumnConversion, limit: TypeLimit) -> ColumnConversion {
     let mut exact = conversion.clone();
+    if let TypeLimit::Count(_) = limit {
+        exact.target.sql_type = SqlType::Numeric(None);
+    }
     if conversion.is_verbatim
         && let Some(own) = &column.declared
     {
@@ -151,6 +182,8 @@ impl TypeLimit {
                 let fraction = split_digits(part).1.strip_prefix(b".").unwrap_or_default();
                 split_digits(fraction).0.iter().skip(decimals.unsigned_abs() as usize).any(|digit| *digit != b'0')
             }),
+            Self::Count(unit) => count_decimals(value).is_some_and(|count| count > unit.ns().ilog10() as i32),
+            Self::Replaced => is_finer_than_microseconds(value),
             Self::NoZone => has_zone(value) && parse_instant_us(value, options) != parse_local_us(value, options),
         }
     }
@@ -161,12 +194,29 @@ impl TypeLimit {
         let flag = self.loss().flag();
         match self {
             Self::NoZone => format!("type {declared} would drop the zone of {value}: use timestamptz, or {flag}"),
+            Self::Fraction(NANOS_DECIMALS) | Self::Count(_) => {
+                format!("{value} has digits beyond nanoseconds: give the column the type text, or use {flag}")
+            }
+            Self::Replaced => {
+                format!("--time-expression would round {value}: leave out --time to keep the column, or use {flag}")
+            }
             Self::Fraction(TIME_DECIMALS) if target.is_instant() && !target.has_modifier => {
                 format!("{value} would be rounded to microseconds: add a column {name}_nanos smallint, or use {flag}")
             }
             _ => format!("type {declared} would round {value}: use another type, or {flag}"),
         }
     }
+}
+
+/// Whether a time in any spelling has more than six decimals, or is a count since 1970 with a part of a microsecond.
+fn is_finer_than_microseconds(time: &[u8]) -> bool {
+    if let Some(unit) = parse::<f64>(time).and_then(|count| EpochUnit::of_range(count, count))
+        && unit.count_ns(time).is_some_and(|ns| ns % 1000 != 0)
+    {
+        return true;
+    }
+    let mut fractions = time.split(|byte| b".,".contains(byte)).skip(1).map(|part| split_digits(part).0);
+    fractions.any(|decimals| decimals.iter().skip(TIME_DECIMALS as usize).any(|digit| *digit != b'0'))
 }
 
 fn parse_instant_us(time: &[u8], options: &LoadOptions) -> Option<i64> {

@@ -100,6 +100,27 @@ pub(super) fn split_plain(value: &[u8]) -> Option<(&[u8], &[u8])> {
     }
 }
 
+/// Spells a number such as `1.5e3` or `.5` so that [`split_plain`] reads it, with all its digits.
+pub(super) fn to_plain(number: &[u8]) -> Option<Vec<u8>> {
+    let (whole, rest) = split_digits(number.strip_prefix(b"-").or(number.strip_prefix(b"+")).unwrap_or(number));
+    let (fraction, exponent) = split_digits(rest.strip_prefix(b".").unwrap_or(rest));
+    let power: i8 = match exponent {
+        _ if whole.is_empty() && fraction.is_empty() => return None,
+        [] => 0,
+        [b'e' | b'E', power @ ..] => parse(power)?,
+        _ => return None,
+    };
+
+    // The zeros leave a digit on each side of the point, wherever it goes.
+    let zeros = vec![b'0'; usize::from(power.unsigned_abs()) + 1];
+    let mut plain = [&zeros[..], whole, fraction, &zeros[..]].concat();
+    plain.insert((zeros.len() + whole.len()).checked_add_signed(isize::from(power))?, b'.');
+    if number.starts_with(b"-") {
+        plain.insert(0, b'-');
+    }
+    Some(plain)
+}
+
 /// Whether a number in SQL's spelling has the same digits after it was a float8.
 pub(super) fn is_kept_by_float(number: &[u8]) -> bool {
     if is_printed_float(number) {

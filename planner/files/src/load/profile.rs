@@ -52,6 +52,8 @@ pub(super) enum ValueSpelling {
     NoZone,
     /// More than six decimals.
     Nanoseconds,
+    /// A date with more than nine decimals.
+    BeyondNanoseconds,
     /// A time of Parquet that is no whole number of microseconds.
     StoredNanoseconds,
     /// Such a time of the type INT96, whose nanoseconds cannot be read.
@@ -385,6 +387,7 @@ impl ColumnProfile {
             self.add_spelling(ValueSpelling::Abbreviation, has_abbreviation(value));
             self.add_spelling(if has_zone(value) { ValueSpelling::Zone } else { ValueSpelling::NoZone }, true);
             self.add_spelling(ValueSpelling::Nanoseconds, has_nanoseconds(value));
+            self.add_spelling(ValueSpelling::BeyondNanoseconds, count_fraction_digits(value) > 9);
         }
         is_date
     }
@@ -410,7 +413,11 @@ impl PossibleReadings {
 }
 
 fn has_nanoseconds(time: &[u8]) -> bool {
-    time.split(|byte| *byte == b'.').skip(1).any(|part| split_digits(part).0.len() > 6)
+    count_fraction_digits(time) > 6
+}
+
+fn count_fraction_digits(time: &[u8]) -> usize {
+    time.split(|byte| *byte == b'.').skip(1).map(|part| split_digits(part).0.len()).max().unwrap_or(0)
 }
 
 #[inline]

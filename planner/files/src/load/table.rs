@@ -102,7 +102,7 @@ impl TablePlan {
             plan.partition(options)?;
         }
         plan.keep_nanoseconds(is_new, options)?;
-        plan.copies.iter().try_for_each(|copy| check_losses(copy, options))?;
+        plan.copies.iter().try_for_each(|copy| check_losses(copy, plan.computed.as_ref(), options))?;
         plan.copies.iter_mut().try_for_each(|copy| copy.resolve_clock_changes(options))?;
         Ok(plan)
     }

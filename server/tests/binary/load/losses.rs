@@ -35,6 +35,45 @@ async fn a_value_that_its_column_would_change_stops_the_load() {
 }
 
 #[tokio::test]
+async fn digits_beyond_nanoseconds_stop_the_load() {
+    let site = LoadSite::start().await;
+    let times = [
+        "2023-11-14 22:13:20.123456789012",
+        "1700000000.1234567891",
+        "1700000000.1234560001",
+        "1700000000123.4567891",
+        "1700000000123456789.5",
+    ];
+    for (index, time) in times.into_iter().enumerate() {
+        site.write("fine", format!("time,n\n{time},1\n"));
+        site.assert_fails(&format!("fine --table t{index}"), "has digits beyond nanoseconds");
+        site.load(&format!("fine --table t{index} --allow rounding"));
+    }
+}
+
+#[tokio::test]
+async fn an_expression_rounds_no_time_silently() {
+    let site = LoadSite::start().await;
+    site.sql.run("CREATE TABLE seconds (at text, time timestamptz(0)); CREATE TABLE days (at text, time date)").await;
+    let text = "--time-expression replace(at,'x','T')";
+    let cases = [
+        ("replaced", "2024-01-01x10:00:00.123456789", format!("--time at {text}::timestamptz")),
+        ("counted", "1700000000123456789", "--time at --time-expression to_timestamp(at::numeric/1e9)".to_owned()),
+        ("added", "2024-01-01x10:00:00.123456789", text.to_owned()),
+        ("seconds", "2024-01-01x10:00:00.5", text.to_owned()),
+        ("days", "2024-01-01x10:00:00", text.to_owned()),
+    ];
+    for (table, time, flags) in cases {
+        site.write(table, format!("at\n{time}\n"));
+        site.assert_fails(&format!("{table} {flags}"), "would round");
+        site.load(&format!("{table} {flags} --allow rounding"));
+    }
+
+    let rows = site.rows_of("exact", "at\n2024-01-01x10:00:00.123456000\n", &format!("--time at {text}")).await;
+    assert_eq!(rows, ["2024-01-01 10:00:00.123456+00"]);
+}
+
+#[tokio::test]
 async fn the_values_of_parquet_are_not_rounded_either() {
     let site = LoadSite::start().await;
     site.sql.run("CREATE TABLE times (at timestamptz, whole timestamptz); CREATE TABLE reals (v real)").await;
