@@ -24,6 +24,7 @@ mod wide_tables;
 mod json_document;
 mod json;
 mod prometheus_dump;
+mod zeek_log;
 mod sections;
 mod layout;
 mod other_layouts;

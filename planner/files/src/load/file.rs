@@ -103,6 +103,7 @@ impl LoadFile {
             TextFormat::Json(Some(path)) => return format!("{encoding}, JSON, only the rows at {path}"),
             TextFormat::Json(None) => return format!("{encoding}, JSON"),
             TextFormat::PrometheusDump => return format!("{encoding}, a dump of Prometheus"),
+            TextFormat::ZeekLog => return format!("{encoding}, a log of Zeek"),
         };
         let escapes = match dialect.escapes {
             TextDialect::Csv => "",
@@ -356,7 +357,7 @@ impl FileColumn {
         } else {
             !is_point(self.profile.time_range_us)
         };
-        !has_several && is_point(self.profile.number_range)
+        !has_several && !self.profile.has_spelling(ValueSpelling::SeveralCounts) && is_point(self.profile.number_range)
     }
 
     /// The type that `--type` gives.

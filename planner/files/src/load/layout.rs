@@ -19,6 +19,7 @@ use super::record::{CellKind, CsvDialect, CsvSyntax, TextRecord, malformed};
 use super::row_batch::RowBatch;
 use super::sections::{SectionReader, is_annotated};
 use super::wide_tables::WideColumns;
+use super::zeek_log::{for_zeek_rows, is_zeek_log};
 
 /// In rising order of preference: commas also occur within numbers and sentences.
 const DELIMITERS: [u8; 4] = *b",|;\t";
@@ -28,6 +29,8 @@ const TITLE_LINES_MAX: usize = 20;
 const REMARK_ROWS_MAX: usize = 50;
 /// Fewest rows of words that count as a table, with its header. Two sentences may well have one comma each.
 const TABLE_ROWS_MIN: usize = 3;
+/// The rows of TOA5 between its header and its data: the units, and the processing such as `Avg`.
+const TOA5_UNIT_ROWS: usize = 2;
 const SAMPLE_ROWS_MAX: usize = 1000;
 const SAMPLE_BYTES_MAX: usize = 4 << 20;
 
@@ -42,12 +45,12 @@ pub(super) struct TextLayout {
     pub has_header: bool,
     /// Whether the header has spaces around its names.
     pub has_padded_header: bool,
-    /// Whether a row of units follows the header.
-    has_units: bool,
+    /// Rows between the header and the data that describe the columns, such as their units.
+    unit_rows: usize,
     /// Rows below the table.
     pub footer_rows: usize,
     /// Whether the fields that a row lacks at its end are NULL.
-    has_short_rows: bool,
+    pub has_short_rows: bool,
     /// The names in the only header. Empty for a column without a name.
     names: Vec<String>,
     /// The path of the time within each row of JSON, if it lies in a nested object.
@@ -67,6 +70,7 @@ pub(super) enum TextFormat {
     /// Has the path of the rows within a document.
     Json(Option<String>),
     PrometheusDump,
+    ZeekLog,
 }
 
 /// The columns and the CSV conformance of a text file, known after all its rows are read.
@@ -98,6 +102,9 @@ impl TextLayout {
             let dialect = dialect_of(options.delimiter.unwrap_or(b','), options);
             return Ok(Self::new(encoding, TextFormat::Sections { dialect, is_annotated: true }, 0));
         }
+        if options.lines_before_header.is_none() && is_toa5(input.text(encoding)?.fill_buf()?) {
+            return Self::detect_toa5(input, encoding, options);
+        }
         Self::detect_delimited(input, encoding, options)
     }
 
@@ -128,7 +135,7 @@ impl TextLayout {
             skipped_lines,
             has_header: true,
             has_padded_header: false,
-            has_units: false,
+            unit_rows: 0,
             footer_rows: 0,
             has_short_rows: false,
             names: Vec::new(),
@@ -158,6 +165,12 @@ impl TextLayout {
             !is_key && options.table_columns.iter().any(|(own, _)| *own == name)
         };
         Ok(options.time_column.iter().cloned().chain(rows.first().map_or_default(find_time_paths)).find(is_wanted))
+    }
+
+    /// The first line describes the logger, and the second is the header.
+    fn detect_toa5(input: &InputFile, encoding: &'static Encoding, options: &LoadOptions) -> io::Result<Self> {
+        let options = LoadOptions { lines_before_header: Some(1), has_header: Some(true), ..options.clone() };
+        Ok(Self { unit_rows: TOA5_UNIT_ROWS, ..Self::detect_delimited(input, encoding, &options)? })
     }
 
     fn detect_delimited(input: &InputFile, encoding: &'static Encoding, options: &LoadOptions) -> io::Result<Self> {
@@ -195,7 +208,7 @@ impl TextLayout {
         Ok(Self {
             has_header,
             has_padded_header: has_header && top.cells.iter().any(|(_, kind)| *kind == CellKind::Trimmed),
-            has_units: header_above.is_some(),
+            unit_rows: usize::from(header_above.is_some()),
             footer_rows: options.footer_rows,
             has_short_rows: options.allows(AllowedLoss::ShortRows),
             wide: if options.unpivots { Some(WideColumns::find(&names)?) } else { None },
@@ -207,7 +220,7 @@ impl TextLayout {
     pub(super) fn dialect(&self) -> Option<CsvDialect> {
         match self.format {
             TextFormat::Delimited(dialect) | TextFormat::Sections { dialect, .. } => Some(dialect),
-            TextFormat::Json(_) | TextFormat::PrometheusDump => None,
+            TextFormat::Json(_) | TextFormat::PrometheusDump | TextFormat::ZeekLog => None,
         }
     }
 
@@ -262,6 +275,11 @@ impl TextLayout {
                 (summary.names, summary.types) =
                     DUMP_COLUMNS.into_iter().map(|(name, sql_type)| (name.to_owned(), Some(sql_type))).unzip();
             }
+            TextFormat::ZeekLog => {
+                let header = for_zeek_rows(text, options.footer_rows > 0, visit)?;
+                summary.types = header.sql_types();
+                summary.names = header.names;
+            }
         }
         Ok(summary)
     }
@@ -306,6 +324,29 @@ impl TextLayout {
         let has_table = widths.chunk_by(|a, b| a == b).any(|equal| equal[0] > 1 && equal.len() >= TABLE_ROWS_MIN);
         let are_remarks = !widths.is_empty() && !has_table && last_row.values().any(is_typed);
         Ok(are_remarks.then_some(widths.len()))
+    }
+
+    /// Whether the short rows of a file only lack last columns that no row fills, so that no value can be misplaced.
+    /// A single short row may have been cut off, and one that ends with an empty field may lack an earlier one.
+    pub(super) fn omits_empty_columns(&self, input: &InputFile, options: &LoadOptions) -> io::Result<bool> {
+        let lenient = Self { has_short_rows: true, wide: None, ..self.clone() };
+        let mut used_width = 0;
+        let mut short_width = usize::MAX;
+        let mut short_count = 0u64;
+        let mut has_full_row = false;
+        let mut has_empty_end = false;
+        lenient.for_rows(input, options, |row| {
+            used_width = used_width.max(row.used_width());
+            if row.cells.len() < self.names.len() {
+                short_width = short_width.min(row.cells.len());
+                short_count += 1;
+                has_empty_end |= row.used_width() < row.cells.len();
+            } else {
+                has_full_row = true;
+            }
+            true
+        })?;
+        Ok(has_full_row && short_count > 1 && used_width <= short_width && !has_empty_end)
     }
 
     fn for_delimited_rows(
@@ -404,7 +445,7 @@ impl TextLayout {
     /// A reader at the first row of data.
     fn open_rows(&self, text: TextReader, dialect: CsvDialect, options: &LoadOptions) -> io::Result<DelimitedReader> {
         let mut reader = DelimitedReader::open(text, dialect, self.skipped_lines)?;
-        let mut skipped = options.rows_after_header.max(self.has_units.into()).saturating_add(self.has_header.into());
+        let mut skipped = options.rows_after_header.max(self.unit_rows).saturating_add(self.has_header.into());
         while skipped > 0 && reader.read(&mut TextRecord::default())? {
             skipped -= 1;
         }
@@ -427,7 +468,7 @@ impl TextLayout {
     }
 }
 
-/// JSON, or a dump of Prometheus.
+/// JSON, a dump of Prometheus, or a log of Zeek.
 fn detect_undelimited(
     input: &InputFile,
     encoding: &'static Encoding,
@@ -436,6 +477,9 @@ fn detect_undelimited(
     let mut text = input.text(encoding)?;
     if is_dump(text.fill_buf()?) {
         return Ok(Some(TextFormat::PrometheusDump));
+    }
+    if options.lines_before_header.is_none() && is_zeek_log(text.fill_buf()?) {
+        return Ok(Some(TextFormat::ZeekLog));
     }
     let skipped_lines = options.lines_before_header.unwrap_or(0);
     let Some(count) = lines_before_json(text.fill_buf()?, skipped_lines) else { return Ok(None) };
@@ -447,6 +491,12 @@ fn detect_undelimited(
         rows_path = JsonReader::open(text, skipped_lines, None)?.find_rows_path()?;
     }
     Ok(Some(TextFormat::Json(rows_path)))
+}
+
+/// Whether a file begins as Campbell Scientific's loggers write it.
+fn is_toa5(head: &[u8]) -> bool {
+    let rest = head.strip_prefix(b"\"TOA5\"").or(head.strip_prefix(b"TOA5"));
+    rest.and_then(|rest| rest.first()).is_some_and(|next| DELIMITERS.contains(next))
 }
 
 fn dialect_of(delimiter: u8, options: &LoadOptions) -> CsvDialect {

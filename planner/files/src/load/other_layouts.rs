@@ -16,6 +16,12 @@ pub(super) fn find_other_layout(input: &InputFile, options: &LoadOptions) -> io:
     if let Some(layout) = try_spark_escapes(input, options) {
         return Ok(Some(layout));
     }
+    if let Some(mut layout) = usual.clone()
+        && layout.omits_empty_columns(input, options).unwrap_or(false)
+    {
+        layout.has_short_rows = true;
+        return Ok(Some(layout));
+    }
     if let Some(mut layout) = usual
         && layout.footer_rows == 0
         && let Ok(Some(remark_count)) = layout.count_remarks(input, options)

@@ -27,6 +27,8 @@ pub(super) const COMMA_EXCLUDED: u8 = 0b10;
 const SHORT_BYTES_MAX: usize = 15;
 /// Parsed values that a column holds before they are dropped.
 const HELD_VALUES_MAX: usize = 4096;
+/// The digits of the seconds since 1970.
+const EPOCH_DIGITS: usize = 10;
 /// Most offsets of one column: those of winter and of summer.
 const OFFSETS_MAX: usize = 2;
 
@@ -78,6 +80,8 @@ pub(super) enum ValueSpelling {
     OtherText,
     /// Two dates that differ.
     SeveralDates,
+    /// Two long numbers that differ, as the seconds since 1970 of a short file do only in their fractions.
+    SeveralCounts,
 }
 
 #[derive(Clone)]
@@ -153,6 +157,11 @@ impl ColumnProfile {
             _ => value.trim_ascii().len() == value.len(),
         };
         self.add_spelling(ValueSpelling::NotPlain, !is_plain);
+        if class == ValueClass::Number && value.len() > EPOCH_DIGITS && !self.has_spelling(ValueSpelling::SeveralCounts)
+        {
+            let differs = self.first_number().is_some_and(|first| first.value.trim_matches('"').as_bytes() != value);
+            self.add_spelling(ValueSpelling::SeveralCounts, differs);
+        }
         match self.classes.iter_mut().find(|(known, ..)| *known == class) {
             Some((_, count, _)) => *count += 1,
             None => self.classes.push((class, 1, ExampleValue { line, value: show_value(value) })),

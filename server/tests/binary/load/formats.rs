@@ -182,6 +182,60 @@ async fn a_comment_with_units_is_no_header() {
 }
 
 #[tokio::test]
+async fn toa5_has_its_names_in_the_second_of_four_lines() {
+    let site = LoadSite::start().await;
+    let top = "\"TOA5\",\"Mast\",\"CR1000\",\"7\",\"CR1000.Std.25\",\"CPU:mast.CR1\",\"42\",\"Hourly\"\r\n\
+        \"TIMESTAMP\",\"RECORD\",\"AirT_Avg\"\r\n\"TS\",\"RN\",\"Deg C\"\r\n\"\",\"\",\"Avg\"\r\n";
+    let first = "\"2024-01-31 10:00:00\",0,1.5\r\n";
+    site.rows_of("mast", &format!("{top}{first}"), "").await;
+    let rows = site.rows_of("mast", &format!("{top}{first}\"2024-01-31 11:00:00\",1,\"NAN\"\r\n"), "").await;
+    assert_eq!(rows, ["2024-01-31 10:00:00+00|0|1.5", "2024-01-31 11:00:00+00|1|NaN"]);
+    assert_eq!(site.sql.one("SELECT column_name FROM timescaledb_information.dimensions").await, "timestamp");
+}
+
+#[tokio::test]
+async fn a_log_of_zeek_keeps_its_types() {
+    let site = LoadSite::start().await;
+    let top = "#separator \\x09\n#set_separator\t,\n#empty_field\t(empty)\n#unset_field\t-\n#path\tdns\n\
+        #fields\tts\tid.orig_h\tquery\tok\tanswers\tTTLs\tseen\n\
+        #types\ttime\taddr\tstring\tbool\tset[string]\tvector[interval]\ttime\n";
+    let first = "1700000000.250000\t10.0.0.1\t\\\\a\\x09\\xc3\\xa9\tT\ta\\x2cb,-,\"\t1.500000,2.000000\t0.000000\n";
+    let others = "1700000001.000000\t::1\t(empty)\tF\t(empty)\t-\t-\n1700000002.000000\t::1\t\\x00\\xff\t-\t-\t-\t-\n";
+    let log = format!("{top}{first}#close\t2023-11-14-23-00-00\n{top}{others}");
+    assert_eq!(
+        site.rows_of("dns", &log, "").await,
+        [
+            "2023-11-14 22:13:20.25+00|10.0.0.1|\\a\té|t|{\"a,b\",NULL,\"\\\"\"}|{1.5,2}|1970-01-01 00:00:00+00",
+            "2023-11-14 22:13:21+00|::1||f|{}|-|-",
+            r"2023-11-14 22:13:22+00|::1|\x00\xff|-|-|-|-",
+        ]
+    );
+    let types = site.sql.rows(&format!("{TYPES} = 'dns'::regclass AND attnum BETWEEN 2 AND 6 ORDER BY attnum")).await;
+    assert_eq!(types, ["inet", "text", "boolean", "text[]", "double precision[]"]);
+    assert_eq!(site.sql.one("SELECT column_name FROM timescaledb_information.dimensions").await, "ts");
+
+    site.write("dns", format!("{log}{}", first.trim_end()));
+    site.assert_fails("dns", "this line is incomplete");
+    site.load("dns --skip-footer 1");
+    assert_eq!(site.rows_of("dns", &format!("{log}{first}"), "--skip-footer 1").await.len(), 4);
+    site.write("mixed", format!("{log}{}", top.replace("query", "host")));
+    site.assert_fails("mixed", "a log with other fields begins here");
+}
+
+#[tokio::test]
+async fn rows_may_omit_a_last_column_that_no_row_fills() {
+    let site = LoadSite::start().await;
+    assert_eq!(
+        site.rows_of("omitted", "a,b,c\n1,2,\n1,3,\n1,4\n1,5\n", "").await,
+        ["1|2|-", "1|3|-", "1|4|-", "1|5|-"]
+    );
+    for contents in ["a,b,c\n1,2,7\n1,3,\n1,4\n1,5\n", "a,b,c\n1,2,\n1,3,\n4,\n5,\n"] {
+        site.write("unclear", contents);
+        site.assert_fails("unclear", "--allow short-rows");
+    }
+}
+
+#[tokio::test]
 async fn a_pipe_is_loaded_once() {
     let site = LoadSite::start().await;
     let pipe = |arguments: &str| {

@@ -173,6 +173,13 @@ async fn nanoseconds_get_a_column_of_their_own() {
 }
 
 #[tokio::test]
+async fn times_within_one_second_are_no_constant() {
+    let site = LoadSite::start().await;
+    site.write("brief", "ts,ref_time\n1700000000.25,1600000000\n1700000000.75,1600000060\n");
+    assert!(site.load("brief").stdout.contains("partition_column = 'ts'"));
+}
+
+#[tokio::test]
 async fn a_time_within_nested_json_gets_a_column() {
     let site = LoadSite::start().await;
     let quakes = |ms: u64| format!(r#"{{"features": [{{"properties": {{"time": {ms}, "felt": "2024-01-31"}}}}]}}"#);
