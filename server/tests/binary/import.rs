@@ -321,6 +321,8 @@ async fn settings_are_copied_and_everything_else_gets_a_note() {
         "SET default_transaction_read_only",
         "every role may use: pg_sleep(double precision), type amount",
         "type span is not copied",
+        "type unfinished is not copied",
+        "SORTOP is not copied for the aggregates: lowest(integer)",
         "constraint filled of gaps is a NOT NULL that is not valid",
         "operator ===(integer,integer) is not copied",
         "publication everything is not copied",

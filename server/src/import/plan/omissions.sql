@@ -21,6 +21,7 @@ others AS (
     UNION ALL SELECT tableoid, oid, prsnamespace FROM pg_ts_parser
     UNION ALL SELECT tableoid, oid, tmplnamespace FROM pg_ts_template
     UNION ALL SELECT tableoid, oid, typnamespace FROM pg_type WHERE typtype IN ('b', 'r') AND typcategory <> 'A'
+    UNION ALL SELECT tableoid, oid, typnamespace FROM pg_type WHERE NOT typisdefined
     UNION ALL
     SELECT 'pg_class'::regclass, indexrelid, 0 FROM relations JOIN pg_index ON indrelid = rel
     WHERE NOT indisvalid
@@ -110,6 +111,9 @@ lists (what, name) AS (
     UNION ALL
     SELECT 'the options for parallel and moving aggregates are not copied', oid::regprocedure::text
     FROM routines JOIN pg_aggregate ON aggfnoid = oid WHERE is_copied AND (aggcombinefn <> 0 OR aggmtransfn <> 0)
+    UNION ALL
+    SELECT 'SORTOP is not copied for the aggregates', oid::regprocedure::text
+    FROM routines JOIN pg_aggregate ON aggfnoid = oid WHERE is_copied AND aggsortop <> 0
     UNION ALL
     SELECT 'CACHE and UNLOGGED are not copied for the sequences', rel::text
     FROM sequences JOIN pg_sequence ON seqrelid = rel JOIN pg_class ON oid = rel WHERE seqcache > 1 OR relpersistence = 'u'

@@ -46,3 +46,6 @@ ALTER ROLE ann SET timezone = 'Asia/Tokyo';
 ALTER ROLE ann SET search_path = '';
 ALTER ROLE ann IN DATABASE shop SET timezone = 'Asia/Kolkata';
 ALTER ROLE bob SET timezone = 'Asia/Tokyo';
+CREATE TYPE unfinished;
+CREATE FUNCTION lower_of(a int, b int) RETURNS int LANGUAGE sql STRICT AS 'SELECT least(a, b)';
+CREATE AGGREGATE lowest(int) (SFUNC = lower_of, STYPE = int, SORTOP = <);
