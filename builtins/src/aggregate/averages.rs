@@ -2,25 +2,43 @@
 //! here, with PostgreSQL's digits.
 
 use arrow::array::{Array, ArrayRef, AsArray, BooleanArray};
-use arrow::buffer::NullBuffer;
+use arrow::buffer::{BooleanBuffer, NullBuffer};
 use arrow::datatypes::UInt64Type;
 use datafusion::common::{Result, ScalarValue, internal_err};
 use datafusion::logical_expr::{Accumulator, EmitTo, GroupsAccumulator};
-use meridian_types::numeric::{Numeric, ShortNumeric};
+use meridian_types::numeric::{Numeric, ShortNumeric, encode};
 
-use crate::number::numerics::{NumericColumn, compute, numeric_error};
+use crate::number::numerics::{NumericColumn, encode_column, numeric_error};
 
 /// Averages from the states of DataFusion's aggregate: counts and sums.
 pub(crate) fn averages(state: &[ArrayRef]) -> Result<ArrayRef> {
     let [counts, sums] = state else { return internal_err!("an average of {} states", state.len()) };
     let (counts, numbers) = (counts.as_primitive::<UInt64Type>(), NumericColumn::of(sums)?);
-    let has_values = |row| counts.is_valid(row) && counts.value(row) > 0 && sums.is_valid(row);
-    let nulls: NullBuffer = (0..sums.len()).map(has_values).collect();
+    let has_values = BooleanBuffer::collect_bool(counts.len(), |row| counts.value(row) > 0);
+    let nulls = NullBuffer::union(counts.nulls(), sums.nulls());
+    let nulls = NullBuffer::union(nulls.as_ref(), Some(&NullBuffer::new(has_values)));
 
-    let short = |row| numbers.short(row)?.divided_by(ShortNumeric::new(counts.value(row).into(), 0)?);
-    let general =
-        |row| numbers.value(row)?.divided_by(&Numeric::of_integer(counts.value(row).into())).map_err(numeric_error);
-    compute(sums.len(), Some(nulls), short, &general)
+    encode_column(sums.len(), nulls, |row, bytes| {
+        let count = counts.value(row);
+        let sum = numbers.short(row);
+
+        // Where groups are very many, most have one row. Its average only shows further zeros.
+        if count == 1
+            && let Some(value) = sum
+        {
+            value.encode_at(value.quotient_scale(ShortNumeric::of_integer(1)), bytes);
+            return Ok(());
+        }
+
+        match sum.and_then(|sum| sum.divided_by(ShortNumeric::new(count.into(), 0)?)) {
+            Some(average) => average.encode(bytes),
+            None => {
+                let average = numbers.value(row)?.divided_by(&Numeric::of_integer(count.into()));
+                encode(&average.map_err(numeric_error)?, bytes);
+            }
+        }
+        Ok(())
+    })
 }
 
 /// The average of all rows.
@@ -112,5 +130,22 @@ mod tests {
         let shown = [0, 1, 2].map(|row| numbers.value(row).unwrap().to_string());
         assert_eq!(shown, ["2.6666666666666667", "-2.6666666666666667", "12.5000000000000000"]);
         assert!(averages.is_null(3));
+    }
+
+    #[test]
+    fn the_average_of_one_row_is_its_quotient_by_one() {
+        let values = [0, 1, -1, 7, 10, 9_999, 10_000, -123_456_789, 10_i128.pow(20) + 1, 10_i128.pow(37)];
+        for scale in [0, 1, 2, 5, 17, 38] {
+            let sums = Decimal128Array::from(values.to_vec()).with_precision_and_scale(38, scale).unwrap();
+            let state: [ArrayRef; 2] = [Arc::new(UInt64Array::from(vec![1; values.len()])), Arc::new(sums)];
+            let averages = averages(&state).unwrap();
+
+            for (row, value) in values.iter().enumerate() {
+                let quotient = Numeric::of_decimal(*value, scale).divided_by(&Numeric::of_integer(1)).unwrap();
+                let mut expected = Vec::new();
+                encode(&quotient, &mut expected);
+                assert_eq!(averages.as_binary::<i64>().value(row), expected, "{quotient}");
+            }
+        }
     }
 }

@@ -133,16 +133,30 @@ pub(crate) fn compute(
     short: impl Fn(usize) -> Option<ShortNumeric>,
     general: &dyn Fn(usize) -> Result<Numeric>,
 ) -> Result<ArrayRef> {
+    let append = |row, bytes: &mut Vec<u8>| {
+        match short(row) {
+            Some(value) => value.encode(bytes),
+            None => encode(&general(row)?, bytes),
+        }
+        Ok(())
+    };
+    encode_column(row_count, nulls, append)
+}
+
+/// Builds a column of numerics without limits. `append` encodes a row that is not NULL.
+#[inline(always)]
+pub(crate) fn encode_column(
+    row_count: usize,
+    nulls: Option<NullBuffer>,
+    append: impl Fn(usize, &mut Vec<u8>) -> Result<()>,
+) -> Result<ArrayRef> {
     let mut bytes = Vec::with_capacity(row_count * 8 + 16);
     let mut offsets = Vec::with_capacity(row_count + 1);
     offsets.push(0);
 
     for row in 0..row_count {
         if nulls.as_ref().is_none_or(|nulls| nulls.is_valid(row)) {
-            match short(row) {
-                Some(value) => value.encode(&mut bytes),
-                None => encode(&general(row)?, &mut bytes),
-            }
+            append(row, &mut bytes)?;
         }
         offsets.push(bytes.len() as i64);
     }

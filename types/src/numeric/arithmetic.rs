@@ -180,6 +180,7 @@ fn leading_group(value: &Decimal) -> (i64, u32) {
     (highest.div_euclid(GROUP_DIGITS), group)
 }
 
+#[inline]
 fn result_scale(wanted: i64, left: u32, right: u32) -> u32 {
     wanted.max(left.into()).max(right.into()).clamp(0, RESULT_SCALE_MAX) as u32
 }
@@ -191,6 +192,7 @@ fn quotient_scale(dividend: &Decimal, divisor: &Decimal) -> u32 {
 }
 
 /// The scale that gives a quotient 16 significant digits, from the leading groups of the dividend and the divisor.
+#[inline]
 pub(super) fn quotient_scale_of_groups((left, first): (i64, u32), (right, second): (i64, u32)) -> u32 {
     let weight = left - right - i64::from(first <= second);
     result_scale(SIGNIFICANT_DIGITS_MIN - weight * GROUP_DIGITS, 0, 0)

@@ -127,17 +127,33 @@ impl ShortNumeric {
         Self::new(multiply(self.digits, other.digits)?, self.scale + other.scale)
     }
 
+    #[inline(always)]
     #[must_use]
     pub fn divided_by(self, other: Self) -> Option<Self> {
         if other.digits == 0 {
             return None;
         }
 
-        let wanted = quotient_scale_of_groups(self.leading_group(), other.leading_group());
-        let scale = wanted.max(self.scale).max(other.scale);
+        let scale = self.quotient_scale(other);
         let shift = scale + other.scale - self.scale;
-        let size = divide_to_nearest(self.digits.unsigned_abs(), shift, other.digits.unsigned_abs())?;
+
+        let dividend = self.digits.unsigned_abs();
+        let divisor = other.digits.unsigned_abs();
+        let size = match POWERS.get(shift as usize) {
+            Some(power) if dividend.bit_width() + power.bit_width() < u128::BITS => {
+                divide(dividend * power + divisor / 2, divisor).0
+            }
+            _ => divide_to_nearest(dividend, shift, divisor)?,
+        };
         Self::of_size((self.digits < 0) != (other.digits < 0), size, scale)
+    }
+
+    /// The scale that PostgreSQL gives the quotient.
+    #[inline(always)]
+    #[must_use]
+    pub fn quotient_scale(self, divisor: Self) -> u32 {
+        let wanted = quotient_scale_of_groups(self.leading_group(), divisor.leading_group());
+        wanted.max(self.scale).max(divisor.scale)
     }
 
     #[must_use]
@@ -239,18 +255,21 @@ impl ShortNumeric {
     }
 
     /// The place and the value of the first group of four digits that is not 0.
+    #[inline(always)]
     fn leading_group(self) -> (i64, u32) {
         let size = self.digits.unsigned_abs();
         if size == 0 {
             return (0, 0);
         }
 
-        let count = i64::from(count_digits(size));
-        let highest = count - i64::from(self.scale) - 1;
-        let dropped = count - (highest.rem_euclid(4) + 1);
-        let power = POWERS[dropped.unsigned_abs() as usize];
-        let group = if dropped >= 0 { divide(size, power).0 } else { size * power };
-        (highest.div_euclid(4), group as u32)
+        let count = count_digits(size);
+        let highest = i64::from(count) - i64::from(self.scale) - 1;
+        let kept = (highest & 3) as u32 + 1;
+        let group = match count.checked_sub(kept) {
+            Some(dropped) => divide(size, POWERS[dropped as usize]).0 as u32,
+            None => size as u32 * POWERS[(kept - count) as usize] as u32,
+        };
+        (highest >> 2, group)
     }
 }
 

@@ -2,7 +2,7 @@
 
 use std::ops::Range;
 
-use super::layout::{EXPONENT_MIN, HUGE, TINY, ZERO};
+use super::layout::{EXPONENT_MIN, HUGE, MANY_ZEROS, TINY, ZERO};
 use super::short::{POWERS, ShortNumeric};
 
 /// A word whose bytes are all 1.
@@ -56,7 +56,14 @@ impl ShortNumeric {
     /// Appends the byte string.
     #[inline(always)]
     pub fn encode(self, out: &mut Vec<u8>) {
-        let zeros = self.scale - self.append_key(out);
+        self.encode_at(self.scale, out);
+    }
+
+    /// Appends the byte string of this number with further zeros. `scale` is at least its own, and below 255.
+    #[inline(always)]
+    pub fn encode_at(self, scale: u32, out: &mut Vec<u8>) {
+        debug_assert!((self.scale..u32::from(MANY_ZEROS)).contains(&scale));
+        let zeros = scale - self.append_key(out);
 
         // A branch would often be mispredicted, since about a tenth of all values end with a zero.
         out.push(zeros as u8);
