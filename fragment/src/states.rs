@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use arrow::array::{ArrayRef, AsArray};
 use arrow::compute::{CastOptions, cast_with_options};
-use arrow::datatypes::{DataType, Decimal128Type, Decimal256Type, i256};
+use arrow::datatypes::{DataType, Decimal128Type, Decimal256Type, Int64Type, i256};
 use arrow::util::display::FormatOptions;
 use datafusion::common::{DataFusionError, Result, internal_err};
 use meridian_hyperfunctions::failures::function_error;
@@ -17,12 +17,21 @@ pub(crate) fn state_column(array: ArrayRef, state: &DataType) -> Result<ArrayRef
         (DataType::Decimal128(_, held), wanted @ DataType::Decimal128(_, scale)) if scale >= held => {
             scaled(&array, scale - held, wanted)?
         }
+        (DataType::Decimal128(_, 0), DataType::Int64) => to_bigints(&array)?,
         (_, wanted) => cast_with_options(&array, wanted, &STRICT)?,
     })
 }
 
 /// A value that does not fit the target type is an error, not NULL.
 const STRICT: CastOptions<'_> = CastOptions { safe: false, format_options: FormatOptions::new() };
+
+/// Arrow's cast would divide each sum by 1, with a call. It is left only its error.
+fn to_bigints(sums: &ArrayRef) -> Result<ArrayRef> {
+    match sums.as_primitive::<Decimal128Type>().try_unary::<_, Int64Type, _>(i64::try_from) {
+        Ok(sums) => Ok(Arc::new(sums)),
+        Err(_) => Ok(cast_with_options(sums, &DataType::Int64, &STRICT)?),
+    }
+}
 
 /// Sums in the form in which an average of numerics keeps them, with `more` further digits behind the point. They may
 /// have more digits than their type declares.

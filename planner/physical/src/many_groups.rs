@@ -4,6 +4,7 @@
 //! First steps, and last steps by a dense integer key, run as they do on data nodes.
 
 use std::fmt;
+use std::ops::Range;
 use std::sync::Arc;
 
 use arrow::array::{RecordBatch, UInt32Array};
@@ -38,6 +39,8 @@ const BLOCK_ROWS: usize = 128 << 10;
 /// Most bytes of such a block. An aggregate of wider rows is not split either.
 const BLOCK_BYTES_MAX: usize = 32 << 20;
 const BUCKETS: usize = 1 << u8::BITS;
+/// Rows for which DataFusion's operator is started, if single buckets have fewer. Their groups still fit the cache.
+const RUN_ROWS: usize = 8 << 10;
 /// Most files of one aggregate, which are all read at once. With more, DataFusion's operator gets all rows.
 const FILES_MAX: usize = 64;
 /// DataFusion's exchanges and hash tables have other seeds.
@@ -234,7 +237,7 @@ impl AggregatePartition {
         let files = SpillManager::new(self.context.runtime_env(), metrics, schema);
         let (mut file, mut batch_counts) = (files.create_in_progress_file("buckets of groups")?, vec![0; BUCKETS]);
         for (bucket, count) in batch_counts.iter_mut().enumerate() {
-            for rows in blocks.iter().filter_map(|block| block.bucket(bucket)) {
+            for rows in blocks.iter().filter_map(|block| block.rows_of(bucket..bucket + 1)) {
                 file.append_batch(&rows)?;
                 *count += 1;
             }
@@ -244,13 +247,17 @@ impl AggregatePartition {
         Ok(rows.map(|rows| SpilledBlocks { rows, batch_counts }))
     }
 
-    /// The groups of one bucket after the other.
+    /// The groups of one bucket after the other. Small buckets run together.
     fn by_buckets(self, blocks: Vec<Block>, files: Vec<SpilledBlocks>, memory: MemoryReservation) -> Rows {
+        let row_count: usize = blocks.iter().map(|block| block.rows.num_rows()).sum();
+        let run_buckets = if files.is_empty() { (BUCKETS * RUN_ROWS).div_ceil(row_count.max(1)) } else { 1 };
+
         let files: Vec<_> = files.into_iter().map(|file| Arc::new(tokio::sync::Mutex::new(file))).collect();
         let schema = self.aggregate.schema();
-        let groups = stream::iter(0..BUCKETS).map(move |bucket| {
+        let groups = stream::iter((0..BUCKETS).step_by(run_buckets)).map(move |bucket| {
             let _held = &memory;
-            let held: Vec<_> = blocks.iter().filter_map(|block| block.bucket(bucket)).map(Ok).collect();
+            let buckets = bucket..BUCKETS.min(bucket + run_buckets);
+            let held: Vec<_> = blocks.iter().filter_map(|block| block.rows_of(buckets.clone())).map(Ok).collect();
             let spilled = stream::iter(files.clone()).flat_map(move |file| SpilledBlocks::bucket(file, bucket));
             self.aggregated(stream::iter(held).chain(spilled).boxed())
         });
@@ -259,9 +266,10 @@ impl AggregatePartition {
 }
 
 impl Block {
-    fn bucket(&self, bucket: usize) -> Option<RecordBatch> {
-        let (start, end) = (self.starts[bucket], self.starts[bucket + 1]);
-        (start < end).then(|| self.rows.slice(start, end - start))
+    fn rows_of(&self, buckets: Range<usize>) -> Option<RecordBatch> {
+        let start = self.starts[buckets.start];
+        let end = self.starts[buckets.end];
+        if start < end { Some(self.rows.slice(start, end - start)) } else { None }
     }
 }
 
