@@ -17,6 +17,10 @@ use crate::uuidv7::Uuid;
 const NULL_ELEMENT: u128 = 0x9e37_79b9_7f4a_7c15_f39c_c060_5ced_c834;
 /// Fewest hashes that are first distributed by their high bits. Fewer are sorted as fast without that.
 const DISTRIBUTED_HASHES_MIN: usize = 256;
+/// Most hashes with the same high bits that are sorted by insertion. Only equal rows make larger groups.
+const INSERTED_HASHES_MAX: u32 = 32;
+/// Hashes on each side of a guess that are searched first. The guess among 100,000 is off by about a dozen.
+const SEARCH_REACH: usize = 16;
 
 /// The type cannot be hashed. No column has it.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
@@ -42,7 +46,8 @@ pub fn row_hashes(columns: &[Column], arrays: &[ArrayRef], rows: usize) -> Resul
 
 /// Hashes as messages hold them: 16 bytes each, little endian.
 pub fn pack_hashes(hashes: impl IntoIterator<Item = u128>) -> Vec<u8> {
-    hashes.into_iter().flat_map(u128::to_le_bytes).collect()
+    let packed: Vec<[u8; 16]> = hashes.into_iter().map(u128::to_le_bytes).collect();
+    packed.into_flattened()
 }
 
 /// The inverse of [`pack_hashes`]. A truncated last hash is left out.
@@ -53,46 +58,92 @@ pub fn unpack_hashes(bytes: &[u8]) -> impl ExactSizeIterator<Item = u128> + Clon
 /// The distinct hashes in ascending order, as a tombstone has them. Hashes are spread evenly, so their high bits tell
 /// nearly where each belongs. Only the few with the same high bits are compared.
 pub fn sort_distinct(hashes: impl ExactSizeIterator<Item = u128> + Clone) -> Vec<u128> {
-    let mut sorted = if hashes.len() < DISTRIBUTED_HASHES_MIN {
-        let mut few: Vec<u128> = hashes.collect();
-        few.sort_unstable();
-        few
-    } else {
+    let mut sorted = if (DISTRIBUTED_HASHES_MIN..u32::MAX as usize).contains(&hashes.len()) {
         sort_by_high_bits(hashes)
+    } else {
+        let mut all: Vec<u128> = hashes.collect();
+        all.sort_unstable();
+        all
     };
     sorted.dedup();
     sorted
 }
 
 fn sort_by_high_bits(hashes: impl ExactSizeIterator<Item = u128> + Clone) -> Vec<u128> {
-    let bit_count = hashes.len().ilog2() - 1;
-    let group_of = |hash: u128| ((hash >> 64) as u64 >> (64 - bit_count)) as usize;
+    let hash_count = hashes.len();
 
-    // Each group's count becomes its start, and then its end.
-    let mut positions = vec![0_usize; 1 << bit_count];
+    // Each group's count becomes its start, and then its end. There are as many groups as hashes.
+    let mut positions = vec![0_u32; hash_count];
     for hash in hashes.clone() {
-        positions[group_of(hash)] += 1;
+        positions[expected_position(hash, hash_count)] += 1;
     }
     let mut total = 0;
+    let mut count_max = 0;
     for position in &mut positions {
         let count = *position;
         *position = total;
         total += count;
+        count_max = count_max.max(count);
     }
 
-    let mut sorted = vec![0; total];
+    let mut sorted = vec![0; hash_count];
     for hash in hashes {
-        let position = &mut positions[group_of(hash)];
-        sorted[*position] = hash;
+        let position = &mut positions[expected_position(hash, hash_count)];
+        sorted[*position as usize] = hash;
         *position += 1;
     }
 
-    let mut start = 0;
-    for end in positions {
-        sorted[start..end].sort_unstable();
-        start = end;
+    if count_max > INSERTED_HASHES_MAX {
+        sorted.sort_unstable();
+    } else {
+        sort_by_insertion(&mut sorted);
     }
     sorted
+}
+
+/// Takes linear time if each hash is near its place.
+fn sort_by_insertion(hashes: &mut [u128]) {
+    for next in 1..hashes.len() {
+        let hash = hashes[next];
+        let mut place = next;
+        while place > 0 && hashes[place - 1] > hash {
+            hashes[place] = hashes[place - 1];
+            place -= 1;
+        }
+        hashes[place] = hash;
+    }
+}
+
+/// Whether a hash is among some sorted ones. The search begins where evenly spread hashes would have it, and so reads
+/// two or three cache lines instead of a dozen.
+#[must_use]
+pub fn is_among_sorted(hash: u128, sorted: &[u128]) -> bool {
+    if sorted.len() < DISTRIBUTED_HASHES_MIN {
+        return sorted.binary_search(&hash).is_ok();
+    }
+
+    // The first guess is off by about the root of the count. The hash that stands there tells by how much.
+    let expected = expected_position(hash, sorted.len());
+    let found = expected_position(sorted[expected], sorted.len());
+    let guess = (2 * expected).saturating_sub(found).min(sorted.len() - 1);
+
+    let mut reach = SEARCH_REACH;
+    loop {
+        let start = guess.saturating_sub(reach);
+        let end = sorted.len().min(guess + reach);
+        let is_after_start = start == 0 || sorted[start] <= hash;
+        let is_before_end = end == sorted.len() || hash < sorted[end];
+        if is_after_start && is_before_end {
+            return sorted[start..end].binary_search(&hash).is_ok();
+        }
+        reach *= 4;
+    }
+}
+
+/// The position of a hash among so many sorted ones, if they were spread exactly evenly.
+#[inline]
+fn expected_position(hash: u128, count: usize) -> usize {
+    (((hash >> 64) * count as u128) >> 64) as usize
 }
 
 /// The hash of each value. That of a NULL means nothing.
@@ -288,6 +339,22 @@ mod tests {
                 let hash = |number: u32| xxh3_128_with_seed(&(number % 3000).to_le_bytes(), 0) >> shift;
                 let expected: std::collections::BTreeSet<u128> = (0..count).map(hash).collect();
                 assert_eq!(sort_distinct((0..count).map(hash)), Vec::from_iter(expected));
+            }
+        }
+    }
+
+    #[test]
+    fn sorted_hashes_are_found_however_they_are_spread() {
+        for count in [0, 1, 255, 256, 257, 5000] {
+            for shift in [0, 3, 70] {
+                for ones in [0, u128::MAX] {
+                    let hash = |number: u32| (xxh3_128_with_seed(&number.to_le_bytes(), 0) >> shift) ^ ones;
+                    let sorted = sort_distinct((0..count).map(hash));
+
+                    assert!((0..count).all(|number| is_among_sorted(hash(number), &sorted)));
+                    assert!(!(count..count + 500).any(|number| is_among_sorted(hash(number), &sorted)));
+                    assert!(!is_among_sorted(0, &sorted) && !is_among_sorted(u128::MAX, &sorted));
+                }
             }
         }
     }

@@ -7,6 +7,7 @@ use std::collections::{HashMap, HashSet};
 use std::sync::Arc;
 
 use meridian_proto::key_hash::PrehashedState;
+use meridian_proto::row_hash::is_among_sorted;
 use meridian_proto::{CommandId, TransactionId, Ts};
 
 use crate::tombstone::DeletedRows;
@@ -173,6 +174,6 @@ impl<R> Version<'_, R> {
 impl LaterTombstone {
     #[must_use]
     pub fn names(&self, row: u128) -> bool {
-        self.rows.hashes.as_ref().is_none_or(|hashes| hashes.binary_search(&row).is_ok())
+        self.rows.hashes.as_ref().is_none_or(|hashes| is_among_sorted(row, hashes))
     }
 }

@@ -8,7 +8,7 @@ use std::sync::Arc;
 
 use arrow::array::{Array, ArrayRef, Int64Array, RecordBatch};
 use arrow::error::ArrowError;
-use meridian_proto::row_hash::{numbers_of_times, row_hashes};
+use meridian_proto::row_hash::{is_among_sorted, numbers_of_times, row_hashes};
 use meridian_proto::schema::TableSchema;
 use meridian_proto::time_cover::TimeCover;
 use meridian_proto::{ColumnId, CommandId, TransactionId, Ts};
@@ -70,7 +70,7 @@ impl DeletedRows {
             (Some((min, max)), Some(time)) => time.is_some_and(|time| (min..=max).contains(&time)),
             _ => true,
         };
-        is_then && self.hashes.as_ref().is_none_or(|hashes| hashes.binary_search(&row.hash).is_ok())
+        is_then && self.hashes.as_ref().is_none_or(|hashes| is_among_sorted(row.hash, hashes))
     }
 
     /// Those of some sorted hashes that may be among these rows.
@@ -78,7 +78,7 @@ impl DeletedRows {
         let Some(own) = &self.hashes else { return hashes.to_vec() };
 
         let (few, many) = if own.len() < hashes.len() { (&own[..], hashes) } else { (hashes, &own[..]) };
-        few.iter().copied().filter(|hash| many.binary_search(hash).is_ok()).collect()
+        few.iter().copied().filter(|hash| is_among_sorted(*hash, many)).collect()
     }
 
     /// Whether both may name the same row.
@@ -87,7 +87,7 @@ impl DeletedRows {
             && match (&self.hashes, &other.hashes) {
                 (Some(one), Some(another)) => {
                     let (few, many) = if one.len() < another.len() { (one, another) } else { (another, one) };
-                    few.iter().any(|hash| many.binary_search(hash).is_ok())
+                    few.iter().any(|hash| is_among_sorted(*hash, many))
                 }
                 _ => true,
             }
@@ -255,7 +255,7 @@ impl<'a> CandidateRows<'a> {
             if let Some(filter) = tombstone.filter() {
                 hits.retain(|row| filter.may_contain(hashes[*row as usize]));
             }
-            hits.retain(|row| wanted.binary_search(&hashes[*row as usize]).is_ok());
+            hits.retain(|row| is_among_sorted(hashes[*row as usize], wanted));
         }
         Ok(hits)
     }

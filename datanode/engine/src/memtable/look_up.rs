@@ -247,6 +247,14 @@ impl Table {
     ) -> Result<usize, ArrowError> {
         let rows_max = self.next.len().saturating_add(added_max);
         let mut covered = batches.partition_point(|rows| rows.end() <= self.next.len());
+        if self.is_of_key
+            && self.next.is_empty()
+            && let Some(last) = batches.last()
+        {
+            // Nearly each row has a key of its own, and a growing table would move each entry twice.
+            self.chains.reserve(last.end());
+        }
+
         while let Some(rows) = batches.get(covered).filter(|rows| rows.first() < rows_max) {
             let (known, count) = (self.next.len() - rows.first(), rows.end() - self.next.len());
             let rest = (known > 0).then(|| rows.batch().slice(known, count));

@@ -1,5 +1,5 @@
 //! A Bloom filter of a large tombstone's hashes. Most rows that are tested are not among them. The filter tells that by
-//! one word, where a binary search reads a dozen cache lines.
+//! one word, where a search reads several cache lines.
 
 /// Hashes that share a word. Each then takes a byte beside its own 16, and some 4 % of all other hashes pass.
 const HASHES_PER_WORD: usize = 8;
