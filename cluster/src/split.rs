@@ -1,6 +1,7 @@
 //! Splits a batch of a table's rows by the cell (slot x chunk interval) that each belongs to.
 
 use std::collections::HashMap;
+use std::ops::Range;
 
 use arrow::array::{Array, AsArray, RecordBatch, UInt32Array};
 use arrow::compute::take_record_batch;
@@ -42,7 +43,7 @@ pub fn cells_of_rows(table: &Table, batch: &RecordBatch) -> Result<Vec<(ChunkCel
     Ok(RowsByCell::try_new(table, batch)?.into_numbers(table, batch.num_rows()))
 }
 
-/// Row numbers by cell. Rows mostly come in time order, so the interval of the last row is tried first.
+/// Row numbers by cell. Rows mostly come in time order, so they are added in runs of one interval.
 #[derive(Default)]
 pub(super) struct RowsByCell {
     cells: Vec<(Slot, TimeRange, Vec<u32>)>,
@@ -70,6 +71,13 @@ enum Division {
     Whole(Slot),
 }
 
+/// The cells of one interval, among those of all.
+struct IntervalCells<'a> {
+    range: TimeRange,
+    by_slot: &'a mut HashMap<u64, usize, PrehashedState>,
+    all: &'a mut Vec<(Slot, TimeRange, Vec<u32>)>,
+}
+
 impl RowsByCell {
     pub(super) fn try_new(table: &Table, batch: &RecordBatch) -> Result<Self, Rejection> {
         if table.hypertable().is_none() {
@@ -79,11 +87,15 @@ impl RowsByCell {
         let times = times_of(table, batch)?;
         let hashes = hashes(table, batch)?;
         let mut parts = Self::default();
-        for (row, time) in times.into_iter().enumerate() {
-            if !parts.intervals.get(parts.last).is_some_and(|last| last.range.contains(time)) {
-                parts.enter_interval(table, batch, time)?;
-            }
-            parts.add(row, hashes.iter().map(|column| column[row]));
+        let mut start = 0;
+        while let Some(time) = times.get(start) {
+            parts.enter_interval(table, batch, *time)?;
+
+            let range = parts.intervals[parts.last].range;
+            let further = times[start + 1..].iter().take_while(|time| range.contains(**time)).count();
+            let end = start + 1 + further;
+            parts.add(start..end, &hashes);
+            start = end;
         }
         Ok(parts)
     }
@@ -141,21 +153,28 @@ impl RowsByCell {
         Ok(self.hidden_slots.len() - 1)
     }
 
-    /// Adds a row of the interval that was entered last.
-    #[inline]
-    fn add(&mut self, row: usize, hashes: impl Iterator<Item = u64>) {
-        let interval = &mut self.intervals[self.last];
-        let slot = match &interval.division {
-            Division::Space(cells) => slot_of(hashes, cells),
-            Division::Hidden(key) => self.hidden_slots[*key].1[row],
-            Division::Whole(slot) => *slot,
-        };
+    /// Adds rows of the interval that was entered last. `hashes` has those of each space dimension.
+    fn add(&mut self, rows: Range<usize>, hashes: &[Vec<u64>]) {
+        let Interval { range, division, by_slot } = &mut self.intervals[self.last];
+        let mut cells = IntervalCells { range: *range, by_slot, all: &mut self.cells };
 
-        let index = *interval.by_slot.entry(u64::from(slot.0).wrapping_mul(SPREAD)).or_insert_with(|| {
-            self.cells.push((slot, interval.range, Vec::new()));
-            self.cells.len() - 1
-        });
-        self.cells[index].2.push(row as u32);
+        let numbers = rows.start as u32..rows.end as u32;
+        match division {
+            Division::Whole(slot) => cells.rows_of(*slot).extend(numbers),
+            Division::Space(counts) if counts.is_empty() => cells.rows_of(Slot(0)).extend(numbers),
+            Division::Space(counts) => {
+                for row in rows {
+                    let slot = slot_of(hashes.iter().map(|column| column[row]), counts);
+                    cells.rows_of(slot).push(row as u32);
+                }
+            }
+            Division::Hidden(key) => {
+                let (_, slots) = &self.hidden_slots[*key];
+                for row in rows {
+                    cells.rows_of(slots[row]).push(row as u32);
+                }
+            }
+        }
     }
 
     pub(super) fn take(self, table: &Table, batch: &RecordBatch) -> Result<Vec<CellRows>, Rejection> {
@@ -166,6 +185,17 @@ impl RowsByCell {
             rows.map(|rows| CellRows { cell, rows }).map_err(|error| Rejection::Protocol(error.to_string()))
         };
         self.cells.into_iter().map(part).collect()
+    }
+}
+
+impl IntervalCells<'_> {
+    #[inline(always)]
+    fn rows_of(&mut self, slot: Slot) -> &mut Vec<u32> {
+        let index = *self.by_slot.entry(u64::from(slot.0).wrapping_mul(SPREAD)).or_insert_with(|| {
+            self.all.push((slot, self.range, Vec::new()));
+            self.all.len() - 1
+        });
+        &mut self.all[index].2
     }
 }
 
