@@ -22,6 +22,7 @@ use meridian_proto::time::{US_PER_DAY, US_PER_SECOND};
 const DIVIDEND_MAX: i64 = (1 << 32) * US_PER_SECOND;
 /// More than any zone's offset. Bounds on a local time are exact only up to that.
 const ZONE_MARGIN_US: i64 = 2 * US_PER_DAY;
+const US_PER_MINUTE: i64 = 60 * US_PER_SECOND;
 /// Depth of the expressions that are examined. A time's buckets are never written with more levels.
 const DEPTH_MAX: usize = 32;
 
@@ -31,10 +32,21 @@ enum Dependence {
     /// It has none. The value is known if it is a literal.
     Constant(Option<ScalarValue>),
     Time(TimeSteps),
+    /// The steps from a time that was first moved by local days.
+    Moved(TimeSteps, LocalMove),
     Number(TimeNumber),
     /// The remainder of a number after a division by a whole one.
     Remainder(TimeNumber, i64),
     Spans(Grain),
+}
+
+/// The addition of days in a time zone, as in `date_trunc('week', time + interval '1 day')` for weeks from Sunday.
+#[derive(Clone, Copy, PartialEq)]
+struct LocalMove {
+    /// Spans that no clock change cuts. Each moves as a whole onto another one.
+    spans: Grain,
+    /// A bound of the distance.
+    reach_us: i64,
 }
 
 /// The number `floor((clock + shift) / step) * step / unit`, such as the seconds since 1970.
@@ -49,6 +61,8 @@ struct TimeNumber {
     is_float: bool,
     /// Whether the last digit may be rounded. Only a rounding to a whole number may follow then.
     is_quotient: bool,
+    /// Whether the clock starts anew with each minute. No span may then reach into the next minute.
+    is_of_minute: bool,
 }
 
 /// The spans of an expression whose only column has this type. `None` if its value may change at any moment.
@@ -104,7 +118,7 @@ fn follow_operation(expr: &Arc<dyn PhysicalExpr>, arguments: &[Dependence]) -> O
     if scalar_function(kernel.name())?.as_ref() != kernel {
         return None;
     }
-    follow_time(kernel, arguments).or_else(|| {
+    follow_time(kernel, arguments).or_else(|| follow_moved(kernel, arguments)).or_else(|| {
         let name = kernel.name();
         let operation = ["int_", "float_", "decimal_", "numeric_"].iter().find_map(|kind| name.strip_prefix(kind));
         follow_arithmetic(operation.unwrap_or(name), arguments)
@@ -133,8 +147,9 @@ fn follow_time(kernel: &ScalarUDF, arguments: &[Dependence]) -> Option<Dependenc
 
     match (kernel.name(), constants.as_slice()) {
         (name @ ("extract" | "date_part"), [Some(unit), None]) => match SqlTimeUnit::parse(unit.try_as_str()??)? {
-            SqlTimeUnit::Epoch if time.is_timestamp() && time.grain().is_none() => {
-                let seconds = TimeNumber::count_in(time, US_PER_SECOND);
+            unit @ (SqlTimeUnit::Epoch | SqlTimeUnit::Second) if time.is_timestamp() && time.grain().is_none() => {
+                let is_of_minute = matches!(unit, SqlTimeUnit::Second);
+                let seconds = TimeNumber { is_of_minute, ..TimeNumber::count_in(time, US_PER_SECOND) };
                 Some(Dependence::Number(if name == "date_part" { seconds.to_float()? } else { seconds }))
             }
             // These have fractions.
@@ -147,15 +162,32 @@ fn follow_time(kernel: &ScalarUDF, arguments: &[Dependence]) -> Option<Dependenc
             let local = time.then(scalar_function("timezone")?.as_ref(), &[*zone, None])?;
             spans_of_unit(&local, unit)
         }
+        ("time_add" | "time_subtract", [None, Some(length), Some(zone)]) => match LocalMove::of(time, length, zone) {
+            Some(local_move) => Some(Dependence::Moved(time.clone(), local_move)),
+            None => time.then(kernel, &constants).map(Dependence::Time),
+        },
         _ => time.then(kernel, &constants).map(Dependence::Time),
     }
+}
+
+/// The result of a function of a moved time and of literals.
+fn follow_moved(kernel: &ScalarUDF, arguments: &[Dependence]) -> Option<Dependence> {
+    let mut unmoved = arguments.to_vec();
+    let argument = unmoved.iter_mut().find(|argument| matches!(argument, Dependence::Moved(..)))?;
+    let Dependence::Moved(steps, local_move) = argument.clone() else { return None };
+    *argument = Dependence::Time(steps);
+
+    Some(match follow_time(kernel, &unmoved)? {
+        Dependence::Time(steps) if steps.grain().is_none() => Dependence::Moved(steps, local_move),
+        result => Dependence::Spans(local_move.narrow(result.grain()?)?),
+    })
 }
 
 fn spans_of_unit(time: &TimeSteps, unit: SqlTimeUnit) -> Option<Dependence> {
     let width = match unit {
         SqlTimeUnit::Microsecond | SqlTimeUnit::Millisecond | SqlTimeUnit::Epoch => return None,
         SqlTimeUnit::Second => US_PER_SECOND,
-        SqlTimeUnit::Minute => 60 * US_PER_SECOND,
+        SqlTimeUnit::Minute => US_PER_MINUTE,
         SqlTimeUnit::Hour => 3600 * US_PER_SECOND,
         _ => US_PER_DAY,
     };
@@ -186,7 +218,10 @@ fn follow_arithmetic(operation: &str, arguments: &[Dependence]) -> Option<Depend
             return number.divide_whole(*divisor)?.grain().map(Dependence::Spans);
         }
         ("subtract", [subtrahend]) => number.add(subtrahend.whole_number()?.checked_neg()?)?,
-        ("divide", [divisor]) => number.divide(divisor.whole_number()?)?,
+        ("divide", [divisor]) => match divisor.whole_number() {
+            Some(divisor) => number.divide(divisor)?,
+            None => number.divide_by_fraction(divisor.fraction()?)?,
+        },
         ("div", [divisor]) => number.divide_whole(divisor.whole_number()?)?,
         ("modulo", [divisor]) => return Some(Dependence::Remainder(number, divisor.whole_number()?)),
         _ => return None,
@@ -197,7 +232,7 @@ fn follow_arithmetic(operation: &str, arguments: &[Dependence]) -> Option<Depend
 impl Dependence {
     fn grain(&self) -> Option<Grain> {
         match self {
-            Self::Constant(_) => None,
+            Self::Constant(_) | Self::Moved(..) => None,
             Self::Time(steps) => steps.grain(),
             Self::Number(number) | Self::Remainder(number, _) => number.grain(),
             Self::Spans(grain) => Some(*grain),
@@ -223,16 +258,54 @@ impl Dependence {
             return is_whole.then_some(*double as i64);
         }
 
-        let ScalarValue::Decimal128(Some(digits), _, scale) = narrowed(value)? else { return None };
-        let one = 10_i128.checked_pow(scale.try_into().ok()?)?;
+        let (digits, one) = self.fraction()?;
         if digits % one == 0 { (digits / one).try_into().ok() } else { None }
+    }
+
+    /// The numerator and the denominator of an exact constant.
+    fn fraction(&self) -> Option<(i128, i128)> {
+        let Self::Constant(Some(value)) = self else { return None };
+        let ScalarValue::Decimal128(Some(digits), _, scale) = narrowed(value)? else { return None };
+        Some((digits, 10_i128.checked_pow(scale.try_into().ok()?)?))
+    }
+}
+
+impl LocalMove {
+    /// `None` unless `time` is the bare column, and `length` has only days.
+    fn of(time: &TimeSteps, length: &ScalarValue, zone: &ScalarValue) -> Option<Self> {
+        let ScalarValue::IntervalMonthDayNano(Some(length)) = length else { return None };
+        let is_bare = TimeSteps::of(time.column_type())? == *time;
+        if !is_bare || length.days == 0 || length.months != 0 || length.nanoseconds != 0 {
+            return None;
+        }
+
+        let local = time.then(scalar_function("timezone")?.as_ref(), &[Some(zone), None])?;
+        let spans = local.floored(US_PER_DAY, 0)?.grain()?;
+        let reach_us = i64::from(length.days).abs().checked_mul(US_PER_DAY)?.checked_add(ZONE_MARGIN_US)?;
+        Some(Self { spans, reach_us })
+    }
+
+    /// The spans before the move, each of which ends up within one span of `grain`.
+    fn narrow(self, grain: Grain) -> Option<Grain> {
+        let common = grain.intersect(self.spans)?;
+        let times = (common.times.0.checked_add(self.reach_us)?, common.times.1.checked_sub(self.reach_us)?);
+        (times.0 <= times.1).then_some(Grain { times, ..common })
     }
 }
 
 impl TimeNumber {
     fn count_in(clock: &TimeSteps, unit: i64) -> Self {
         let valid = (i64::MIN, i64::MAX);
-        Self { clock: clock.clone(), shift: 0, step: 1, unit, valid, is_float: false, is_quotient: false }
+        Self {
+            clock: clock.clone(),
+            shift: 0,
+            step: 1,
+            unit,
+            valid,
+            is_float: false,
+            is_quotient: false,
+            is_of_minute: false,
+        }
     }
 
     fn grain(&self) -> Option<Grain> {
@@ -278,6 +351,10 @@ impl TimeNumber {
     }
 
     fn add(&self, addend: i64) -> Option<Self> {
+        if self.is_of_minute {
+            return None;
+        }
+
         let operand = if self.is_float || self.is_quotient { self.without_long_values()? } else { self.clone() };
         let sum = Self { shift: addend.checked_mul(self.unit)?.checked_add(self.shift)?, ..operand };
         if self.is_float { sum.without_long_values() } else { Some(sum) }
@@ -289,6 +366,16 @@ impl TimeNumber {
         Some(Self { unit, is_quotient: true, ..dividend })
     }
 
+    /// Divides by a number such as 0.2, which a double does not hold exactly.
+    fn divide_by_fraction(&self, (digits, one): (i128, i128)) -> Option<Self> {
+        let scaled = i128::from(self.unit).checked_mul(digits)?;
+        let unit = i64::try_from(scaled / one).ok()?;
+        if self.is_float || scaled % one != 0 || unit <= 0 || unit % self.step != 0 {
+            return None;
+        }
+        Some(Self { unit, is_quotient: true, ..self.without_long_values()? })
+    }
+
     /// Divides and drops the fraction, as integers do.
     fn divide_whole(&self, divisor: i64) -> Option<Self> {
         if self.is_quotient {
@@ -296,7 +383,7 @@ impl TimeNumber {
         }
 
         let unit = self.unit.checked_mul(divisor).filter(|unit| *unit > 0)?;
-        Some(Self { unit, step: unit, ..self.without_negatives()? })
+        Self { unit, ..self.without_negatives()? }.round_with(0)
     }
 
     /// A double's halves go to the even number, so its spans would not all include the same end.
@@ -310,6 +397,10 @@ impl TimeNumber {
 
     /// Rounds down to a whole number, after this amount was added to the clock.
     fn round_with(&self, amount: i64) -> Option<Self> {
+        if self.is_of_minute && (amount != 0 || US_PER_MINUTE % self.unit != 0) {
+            return None;
+        }
+
         let rounded = Self { shift: self.shift.checked_add(amount)?, step: self.unit, ..self.clone() };
         Some(Self { is_quotient: false, ..rounded })
     }

@@ -149,6 +149,12 @@ const QUERIES: &[(&str, &str)] = &[
     ("SELECT floor(date_part('epoch', time) / 600) * 600, sum(n) FROM m GROUP BY 1 ORDER BY 1", "Bucket Scan"),
     ("SELECT extract(epoch FROM time)::bigint / 900, device, max(n) FROM m GROUP BY 1, 2 ORDER BY 1, 2", "Bucket Scan"),
     ("SELECT to_timestamp(ceil((extract(epoch FROM time) + 60) / 600.0)) FROM m GROUP BY 1 ORDER BY 1", "Bucket Scan"),
+    ("SELECT floor(extract(epoch FROM time) / 0.2) * 0.2, sum(n) FROM m GROUP BY 1 ORDER BY 1", "Bucket Scan"),
+    (
+        "SELECT date_trunc('minute', time) + interval '30 s' * floor(extract(second FROM time) / 30), sum(n) FROM m \
+         GROUP BY 1 ORDER BY 1",
+        "Bucket Scan",
+    ),
     ("SELECT to_char(time, 'YYYY-MM-DD HH24'), avg(n) FROM m GROUP BY 1 ORDER BY 1", "Bucket Scan"),
     (
         "SELECT extract(dow FROM time), extract(hour FROM time), avg(n) FROM m GROUP BY 1, 2 ORDER BY 1, 2",
@@ -272,6 +278,14 @@ async fn check_all(sql: &SqlClient) {
         assert!(!expected.is_empty(), "{plain}");
         assert_eq!(rows(condition).await, expected, "{condition}");
     }
+
+    // Only in a zone with clock changes has a day no fixed length.
+    sql.run("SET timezone = 'Europe/Berlin'").await;
+    let weeks = "EXPLAIN SELECT date_trunc('week', time + interval '1 day'), sum(n) FROM m GROUP BY 1";
+    let plan = sql.rows(weeks).await.join("\n");
+    assert!(plan.contains("Bucket Scan"), "{plan}");
+    sql.run("SET timezone = 'UTC'").await;
+
     for (query, leaf) in QUERIES {
         sql.run("SET meridian.enable_leaves = off").await;
         let expected = sql.rows(query).await;

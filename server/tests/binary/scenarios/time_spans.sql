@@ -56,6 +56,22 @@ SELECT md5(string_agg(concat_ws(' ', k, n, s), ',' ORDER BY k::text COLLATE "C")
   SELECT extract(epoch FROM date_bin('7 min', time, '2001-01-01 00:00:01Z')) AS k, count(*) AS n, sum(v) AS s FROM m GROUP BY 1) g;
 SELECT md5(string_agg(concat_ws(' ', k, n, s), ',' ORDER BY k::text COLLATE "C")), count(*) FROM (
   SELECT floor(extract(second FROM time)) AS k, count(*) AS n, sum(v) AS s FROM m GROUP BY 1) g;
+SELECT md5(string_agg(concat_ws(' ', k, n, s), ',' ORDER BY k::text COLLATE "C")), count(*) FROM (
+  SELECT floor(extract(second FROM time) / 30) AS k, count(*) AS n, sum(v) AS s FROM m GROUP BY 1) g;
+SELECT md5(string_agg(concat_ws(' ', k, n, s), ',' ORDER BY k::text COLLATE "C")), count(*) FROM (
+  SELECT floor(date_part('second', time) / 7) AS k, count(*) AS n, sum(v) AS s FROM m GROUP BY 1) g;
+SELECT md5(string_agg(concat_ws(' ', k, n, s), ',' ORDER BY k::text COLLATE "C")), count(*) FROM (
+  SELECT extract(second FROM time)::int AS k, count(*) AS n, sum(v) AS s FROM m GROUP BY 1) g;
+SELECT md5(string_agg(concat_ws(' ', k, n, s), ',' ORDER BY k::text COLLATE "C")), count(*) FROM (
+  SELECT ceil(extract(second FROM time) / 5) AS k, count(*) AS n, sum(v) AS s FROM m GROUP BY 1) g;
+SELECT md5(string_agg(concat_ws(' ', k, n, s), ',' ORDER BY k::text COLLATE "C")), count(*) FROM (
+  SELECT trunc((extract(second FROM time) - 30) / 60) AS k, count(*) AS n, sum(v) AS s FROM m GROUP BY 1) g;
+SELECT md5(string_agg(concat_ws(' ', k, n, s), ',' ORDER BY k::text COLLATE "C")), count(*) FROM (
+  SELECT floor(extract(epoch FROM time) / 0.2) * 0.2 AS k, count(*) AS n, sum(v) AS s FROM m GROUP BY 1) g;
+SELECT md5(string_agg(concat_ws(' ', k, n, s), ',' ORDER BY k::text COLLATE "C")), count(*) FROM (
+  SELECT round(extract(epoch FROM time) / 0.5) AS k, count(*) AS n, sum(v) AS s FROM m GROUP BY 1) g;
+SELECT md5(string_agg(concat_ws(' ', k, n, s), ',' ORDER BY k::text COLLATE "C")), count(*) FROM (
+  SELECT floor(date_part('epoch', time) / 0.1) AS k, count(*) AS n, sum(v) AS s FROM m GROUP BY 1) g;
 -- Only the times before the end of a span round up to minus zero.
 SELECT count(*) FILTER (WHERE k = '0'), count(*) FILTER (WHERE k = '-0') FROM (
   SELECT ceil((date_part('epoch', time) - 1711846800) / 600)::text AS k FROM m
@@ -79,7 +95,20 @@ SELECT md5(string_agg(concat_ws(' ', k, n, s), ',' ORDER BY k::text COLLATE "C")
   SELECT time::date AS k, count(*) AS n, sum(v) AS s FROM m GROUP BY 1) g;
 SELECT md5(string_agg(concat_ws(' ', k, n, s), ',' ORDER BY k::text COLLATE "C")), count(*) FROM (
   SELECT extract(epoch FROM date_trunc('day', time)) AS k, count(*) AS n, sum(v) AS s FROM m GROUP BY 1) g;
+-- Local days are added across a clock change, and into the hour that it skips.
+SELECT md5(string_agg(concat_ws(' ', k, n, s), ',' ORDER BY k::text COLLATE "C")), count(*) FROM (
+  SELECT date_trunc('week', time + interval '1 day') + interval '-1 day' AS k, count(*) AS n, sum(v) AS s FROM m GROUP BY 1) g;
+SELECT md5(string_agg(concat_ws(' ', k, n, s), ',' ORDER BY k::text COLLATE "C")), count(*) FROM (
+  SELECT to_char(time - interval '1 day', 'MM-DD HH24') AS k, count(*) AS n, sum(v) AS s FROM m GROUP BY 1) g;
+SELECT md5(string_agg(concat_ws(' ', k, n, s), ',' ORDER BY k::text COLLATE "C")), count(*) FROM (
+  SELECT extract(hour FROM time + interval '210 days') AS k, count(*) AS n, sum(v) AS s FROM m GROUP BY 1) g;
+SELECT md5(string_agg(concat_ws(' ', k, n, s), ',' ORDER BY k::text COLLATE "C")), count(*) FROM (
+  SELECT date_bin('2 hours', time + interval '364 days', '2001-01-01Z') AS k, count(*) AS n, sum(v) AS s FROM m GROUP BY 1) g;
 SET timezone = 'Asia/Kathmandu';
+SELECT md5(string_agg(concat_ws(' ', k, n, s), ',' ORDER BY k::text COLLATE "C")), count(*) FROM (
+  SELECT (time + interval '1 day')::date AS k, count(*) AS n, sum(v) AS s FROM m GROUP BY 1) g;
+SELECT md5(string_agg(concat_ws(' ', k, n, s), ',' ORDER BY k::text COLLATE "C")), count(*) FROM (
+  SELECT date_trunc('hour', time - interval '20000 days') AS k, count(*) AS n, sum(v) AS s FROM m GROUP BY 1) g;
 SELECT md5(string_agg(concat_ws(' ', k, n, s), ',' ORDER BY k::text COLLATE "C")), count(*) FROM (
   SELECT to_char(time, 'YYYY-MM-DD HH24') AS k, count(*) AS n, sum(v) AS s FROM m GROUP BY 1) g;
 SELECT md5(string_agg(concat_ws(' ', k, n, s), ',' ORDER BY k::text COLLATE "C")), count(*) FROM (
