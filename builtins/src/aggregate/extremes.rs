@@ -15,12 +15,12 @@ use datafusion::functions_aggregate::min_max;
 use datafusion::logical_expr::function::AccumulatorArgs;
 use datafusion::logical_expr::utils::AggregateOrderSensitivity;
 use datafusion::logical_expr::{
-    Accumulator, AggregateUDFImpl, GroupsAccumulator, ReversedUDAF, Signature, StatisticsArgs,
+    Accumulator, AggregateUDF, AggregateUDFImpl, GroupsAccumulator, ReversedUDAF, Signature, StatisticsArgs,
 };
 use datafusion_functions_aggregate_common::aggregate::groups_accumulator::prim_op::PrimitiveGroupsAccumulator;
 use meridian_types::SqlType;
 
-use super::keyed_extremes::{KeyedExtreme, NumericBytes};
+use super::keyed_extremes::{KeyedExtreme, NumericBytes, compare};
 use super::numeric_extremes::NumericExtremes;
 use crate::number::numerics::{UNLIMITED, keys};
 use crate::time::times::interval_keys;
@@ -31,11 +31,22 @@ pub(crate) struct MaxAggregate(min_max::Max);
 #[derive(Debug, Default, PartialEq, Eq, Hash)]
 pub(crate) struct MinAggregate(min_max::Min);
 
-/// Compares floats as PostgreSQL does: all NaNs are equal, and greater than any number.
-fn compare<F: PartialOrd>(a: F, b: F) -> Ordering {
-    // Only NaN cannot be compared with itself.
-    let is_nan = |value: &F| value.partial_cmp(value).is_none();
-    a.partial_cmp(&b).unwrap_or_else(|| is_nan(&a).cmp(&is_nan(&b)))
+/// The accumulator of a window's `min` or `max`, if equal values of its type can be written differently.
+pub(super) fn keyed_extreme(function: &AggregateUDF, result: &DataType, slides: bool) -> Option<Box<dyn Accumulator>> {
+    let wanted = if function.inner().is::<MaxAggregate>() {
+        Ordering::Greater
+    } else if function.inner().is::<MinAggregate>() {
+        Ordering::Less
+    } else {
+        return None;
+    };
+
+    Some(match result {
+        DataType::Float32 => Box::new(KeyedExtreme::<f32>::new(wanted, slides)),
+        DataType::Float64 => Box::new(KeyedExtreme::<f64>::new(wanted, slides)),
+        &UNLIMITED => Box::new(KeyedExtreme::<NumericBytes>::new(wanted, slides)),
+        _ => return None,
+    })
 }
 
 /// Compares two rows, which must not be NULL, so that the more extreme one is less. Equal values tie however they are

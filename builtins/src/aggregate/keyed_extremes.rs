@@ -1,5 +1,6 @@
-//! `max` and `min` of values that are compared by a key: intervals by their length, and numerics without their last
-//! zeros. DataFusion takes `1 day` for more than `30 hours`. Of equal values the last one counts, as in PostgreSQL.
+//! `max` and `min` of values that are compared by a key: intervals by their length, numerics without their last
+//! zeros, and floats without the sign of a zero. DataFusion takes `1 day` for more than `30 hours`. Of equal values the
+//! last one counts, as in PostgreSQL.
 
 use std::cmp::Ordering;
 use std::collections::VecDeque;
@@ -7,7 +8,7 @@ use std::fmt::Debug;
 use std::ops::Range;
 
 use arrow::array::{ArrayRef, AsArray};
-use arrow::datatypes::{IntervalMonthDayNano, IntervalMonthDayNanoType};
+use arrow::datatypes::{Float32Type, Float64Type, IntervalMonthDayNano, IntervalMonthDayNanoType};
 use datafusion::common::{Result, ScalarValue};
 use datafusion::logical_expr::Accumulator;
 use meridian_types::numeric::key;
@@ -103,6 +104,34 @@ impl KeyedValue for IntervalMonthDayNano {
     }
 }
 
+impl KeyedValue for f32 {
+    fn values_of(column: &ArrayRef) -> impl Iterator<Item = Option<Self>> {
+        column.as_primitive::<Float32Type>().iter()
+    }
+
+    fn compare_keys(&self, other: &Self) -> Ordering {
+        compare(*self, *other)
+    }
+
+    fn scalar_of(value: Option<Self>) -> ScalarValue {
+        ScalarValue::Float32(value)
+    }
+}
+
+impl KeyedValue for f64 {
+    fn values_of(column: &ArrayRef) -> impl Iterator<Item = Option<Self>> {
+        column.as_primitive::<Float64Type>().iter()
+    }
+
+    fn compare_keys(&self, other: &Self) -> Ordering {
+        compare(*self, *other)
+    }
+
+    fn scalar_of(value: Option<Self>) -> ScalarValue {
+        ScalarValue::Float64(value)
+    }
+}
+
 impl KeyedValue for NumericBytes {
     fn values_of(column: &ArrayRef) -> impl Iterator<Item = Option<Self>> {
         column.as_binary::<i64>().iter().map(|value| value.map(|bytes| Self(bytes.to_vec())))
@@ -115,4 +144,11 @@ impl KeyedValue for NumericBytes {
     fn scalar_of(value: Option<Self>) -> ScalarValue {
         ScalarValue::LargeBinary(value.map(|value| value.0))
     }
+}
+
+/// Compares floats as PostgreSQL does: all NaNs are equal, and greater than any number.
+pub(super) fn compare<F: PartialOrd>(a: F, b: F) -> Ordering {
+    // Only NaN cannot be compared with itself.
+    let is_nan = |value: &F| value.partial_cmp(value).is_none();
+    a.partial_cmp(&b).unwrap_or_else(|| is_nan(&a).cmp(&is_nan(&b)))
 }

@@ -11,6 +11,7 @@ use datafusion::logical_expr::{Accumulator, AggregateUDF, AggregateUDFImpl, Sign
 use meridian_types::nan::CanonicalNan;
 
 use super::deviations::overflow;
+use super::extremes::keyed_extreme;
 use super::frame_blocks::FrameAccumulator;
 use super::frame_queue::{FrameQueue, FrameSummary, LANES};
 
@@ -136,10 +137,14 @@ impl AggregateUDFImpl for MovingAggregate {
     }
 
     fn accumulator(&self, args: AccumulatorArgs) -> Result<Box<dyn Accumulator>> {
-        self.0.accumulator(args)
+        keyed_extreme(&self.0, args.return_type(), false).map_or_else(|| self.0.accumulator(args), Ok)
     }
 
     fn create_sliding_accumulator(&self, args: AccumulatorArgs) -> Result<Box<dyn Accumulator>> {
+        if let Some(extreme) = keyed_extreme(&self.0, args.return_type(), true) {
+            return Ok(extreme);
+        }
+
         match self.0.create_sliding_accumulator(args.clone()) {
             Ok(own) if own.supports_retract_batch() => Ok(own),
             _ => Ok(Box::new(FrameAccumulator::try_new(Arc::clone(&self.0), args)?)),

@@ -618,8 +618,9 @@ impl QueryLowering<'_> {
             }
             let may_be_reversed =
                 !over.order.is_empty() && !matches!(function.reverse_udf(), ReversedUDAF::NotSupported);
-            // Equal numerics and intervals can be written differently, and the last of them is the extreme.
-            let shows_ties = matches!(name, "min" | "max") && matches!(data_type, UNLIMITED | DataType::Interval(_));
+            // Equal numerics, intervals and zeros can be written differently, and the last of them is the extreme.
+            let has_spellings = data_type.is_floating() || matches!(data_type, UNLIMITED | DataType::Interval(_));
+            let shows_ties = matches!(name, "min" | "max") && has_spellings;
             // The form for moving frames is never reversed.
             if !over.frame.is_ever_expanding()
                 || may_be_reversed && (clauses.is_distinct || shows_ties || !REVERSIBLE.contains(&name))

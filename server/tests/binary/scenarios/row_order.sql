@@ -94,3 +94,6 @@ SELECT min(n) OVER w, max(n) OVER w, max(span) OVER w FROM ties WINDOW w AS (ORD
 SELECT max(n) OVER (ORDER BY id), min(span) OVER (ORDER BY id), rank() OVER (ORDER BY id DESC) FROM ties ORDER BY id;
 SELECT greatest(1.00, n), least(n, NULL, 1.00), greatest(n, id / 2.0) FROM ties ORDER BY id;
 SELECT min(ARRAY[n]) OVER (ORDER BY id), max(ARRAY[span]) OVER (ORDER BY id ROWS 1 PRECEDING) FROM ties ORDER BY id;
+-- Beside `first_value`, an extreme is computed row by row.
+SELECT min(n) OVER w, max(n) OVER w, min(zero) OVER w, max(zero::real) OVER w, first_value(id) OVER w FROM ties WINDOW w AS (ORDER BY id) ORDER BY id;
+SELECT min(zero::real) OVER w, max(zero) OVER w, first_value(id) OVER w FROM ties WINDOW w AS (ORDER BY id ROWS 2 PRECEDING) ORDER BY id;
