@@ -326,7 +326,7 @@ fn date_time_part(unit: SqlTimeUnit, days: i64, us: i64) -> i128 {
         _ => {
             // The Julian day has 20 digits after the point.
             let unit = 10_i128.pow(20);
-            let fraction = i128::from(us) * unit / i128::from(US_PER_DAY);
+            let fraction = (i128::from(us) * unit + i128::from(US_PER_DAY / 2)) / i128::from(US_PER_DAY);
             return i128::from(days + JULIAN_EPOCH) * unit + fraction;
         }
     };

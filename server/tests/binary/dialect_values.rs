@@ -97,6 +97,7 @@ async fn parts_of_times_have_postgresqls_values_and_digits() {
                 &["1500.000|7|53"],
             ),
             ("SELECT extract(julian FROM timestamp '2006-02-03 12:00')", &["2453770.50000000000000000000"]),
+            ("SELECT extract(julian FROM timestamp '2006-02-03 16:00')", &["2453770.66666666666666666667"]),
             ("SELECT date_trunc('century', timestamp '2000-06-01')", &["1901-01-01 00:00:00"]),
             ("SELECT date_trunc('week', timestamp '2024-08-15')", &["2024-08-12 00:00:00"]),
             ("SELECT date_trunc('hour', interval '1 day 02:03:04')", &["1 day 02:00:00"]),
