@@ -1,7 +1,9 @@
 //! real and double precision. Written as the shortest text that is read back as the same float, or as `Infinity` or
 //! `NaN`. Accepted is everything that C's `strtod` accepts.
 
+use std::fmt::LowerExp;
 use std::io::Write as _;
+use std::str::FromStr;
 
 use bytes::{BufMut, BytesMut};
 use meridian_proto::nan::CanonicalNan;
@@ -173,6 +175,8 @@ pub(crate) fn write_f64(value: f64, extra_float_digits: i32, out: &mut BytesMut)
         let bits = value.to_bits();
         if bits & 1 == 0 && is_halfway(digits, bits & ((1 << 52) - 1), bits >> 52, 52) {
             digits = strictly_inside_f64(&mut other, value).unwrap_or(digits);
+        } else {
+            digits = break_tie(&mut other, value, digits).unwrap_or(digits);
         }
         write_scientific(digits, -4, DIGITS_F64, out);
     } else {
@@ -193,6 +197,8 @@ pub(crate) fn write_f32(value: f32, extra_float_digits: i32, out: &mut BytesMut)
         let bits = u64::from(value.to_bits());
         if bits & 1 == 0 && is_halfway(digits, bits & ((1 << 23) - 1), bits >> 23 & 0xff, 23) {
             digits = strictly_inside_f32(&mut other, value).unwrap_or(digits);
+        } else {
+            digits = break_tie(&mut other, value, digits).unwrap_or(digits);
         }
         write_scientific(digits, -4, DIGITS_F32, out);
     } else {
@@ -385,6 +391,27 @@ fn is_equal(a: u128, a_power: i32, b: u128, b_power: i32) -> bool {
     }
     let (left_twos, right_twos) = (left.trailing_zeros() as i32, right.trailing_zeros() as i32);
     left >> left_twos == right >> right_twos && a_power + left_twos == b_power + right_twos
+}
+
+/// The even digits, if the float lies exactly halfway between two shortest texts. Rust takes the greater of these.
+fn break_tie<'a, F>(buffer: &'a mut [u8; 40], value: F, shortest: Digits<'_>) -> Option<Digits<'a>>
+where
+    F: Copy + FromStr + Into<f64> + LowerExp + PartialEq,
+{
+    // A fraction has as many decimal digits as binary ones, and the last of them is a 5.
+    let double: f64 = value.into();
+    let bits = double.to_bits();
+    let last_place = (bits >> 52 & 0x7ff) as i32 - 1075 + (bits | 1 << 52).trailing_zeros() as i32;
+    if last_place >= 0 || last_place != shortest.exponent - shortest.digits.len() as i32 {
+        return None;
+    }
+
+    // The float below a power of two is nearer, so the lesser digits may stand for that one.
+    let text = format!("{value:.*e}", shortest.digits.len() - 1);
+    if text.parse::<F>().ok() != Some(value) {
+        return None;
+    }
+    Some(scientific(buffer, format_args!("{text}")))
 }
 
 fn strictly_inside_f64(buffer: &mut [u8; 40], value: f64) -> Option<Digits<'_>> {
