@@ -8,8 +8,8 @@ use datafusion::common::config::ConfigOptions;
 use datafusion::common::tree_node::{Transformed, TransformedResult};
 use datafusion::functions::math::expr_fn::random;
 use datafusion::logical_expr::{
-    Aggregate, Distinct, DistinctOn, Expr, LogicalPlan, LogicalPlanBuilder, MaterializedCte, MaterializedCtePlan,
-    Window, WindowFunctionDefinition, lit,
+    Aggregate, Distinct, DistinctOn, Expr, Limit, LogicalPlan, LogicalPlanBuilder, MaterializedCte,
+    MaterializedCtePlan, Window, WindowFunctionDefinition, lit,
 };
 use datafusion::physical_optimizer::PhysicalOptimizerRule;
 use datafusion::physical_plan::limit::LocalLimitExec;
@@ -156,6 +156,8 @@ fn limit_sort(plan: LogicalPlan) -> Result<Transformed<LogicalPlan>> {
         LogicalPlan::Projection(_) | LogicalPlan::SubqueryAlias(_) | LogicalPlan::Filter(_) => {
             plan.map_children(limit_sort)
         }
+        // DataFusion removes OFFSET 0, which therefore keeps no sort.
+        LogicalPlan::Limit(Limit { skip: None, fetch: None, .. }) => plan.map_children(limit_sort),
         _ if SecurityBarrier::of(&plan).is_some() => plan.map_children(limit_sort),
         LogicalPlan::MaterializedCte(MaterializedCtePlan::Cte(cte)) => {
             let continuation = Arc::new(keep_sort(Arc::unwrap_or_clone(cte.continuation))?);

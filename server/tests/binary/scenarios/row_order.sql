@@ -97,3 +97,8 @@ SELECT min(ARRAY[n]) OVER (ORDER BY id), max(ARRAY[span]) OVER (ORDER BY id ROWS
 -- Beside `first_value`, an extreme is computed row by row.
 SELECT min(n) OVER w, max(n) OVER w, min(zero) OVER w, max(zero::real) OVER w, first_value(id) OVER w FROM ties WINDOW w AS (ORDER BY id) ORDER BY id;
 SELECT min(zero::real) OVER w, max(zero) OVER w, first_value(id) OVER w FROM ties WINDOW w AS (ORDER BY id ROWS 2 PRECEDING) ORDER BY id;
+-- OFFSET 0 leaves the order alone.
+SELECT array_agg(id), string_agg(name, '') FROM (SELECT * FROM letters ORDER BY id DESC OFFSET 0) x;
+SELECT json_agg(id) FROM (SELECT * FROM (SELECT DISTINCT ON (id) id FROM letters ORDER BY id DESC) x OFFSET 0) y;
+SELECT ARRAY(SELECT id FROM letters ORDER BY id DESC OFFSET 0);
+WITH x AS MATERIALIZED (SELECT id FROM letters ORDER BY id DESC LIMIT NULL OFFSET 0) SELECT * FROM x;
