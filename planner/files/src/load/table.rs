@@ -190,6 +190,10 @@ impl TablePlan {
             |(_, part): &(_, String)| first.source(part).is_some_and(|source| source.is_time_column(options));
         let mut recipes = suggest_recipes(first, options);
         recipes.retain(|recipe| options.time_column.is_none() || recipe.iter().any(is_chosen));
+        // `--time` may name a column of years whose label does not say so.
+        if let Some(chosen) = first.file.columns.iter().find(|column| column.is_time_column(options)) {
+            recipes.push(vec![(TimePart::Year, chosen.name.clone())]);
+        }
 
         let mut failure = None;
         for recipe in recipes {

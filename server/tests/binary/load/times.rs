@@ -50,6 +50,7 @@ async fn a_time_in_parts_or_in_a_rare_spelling_partitions_the_table() {
     site.load("f0 --table own --time date");
     site.load("later --table own");
     assert_eq!(site.sql.one("SELECT * FROM own WHERE v = 2").await, "2024-02-01|11:00:00|2");
+    assert_eq!(site.rows_of("years", "fy,v\n2016,1\n", "--time fy").await, ["2016|1|2016-01-01"]);
     site.write("bad", "year,month,day,hour\n2024,2,30,7\n");
     site.assert_fails("bad --table f5", "bad, line 2, column time: \"30\" in day");
 }
