@@ -5,11 +5,13 @@ use meridian_planner_base::activity::{ListedStatement, ListedStatementKind};
 use meridian_planner_base::settings::listing::SettingRow;
 use meridian_planner_base::supervision::uninterrupted;
 use meridian_planner_binder::print::{PrintStyle, calls_citext, print};
+use meridian_planner_binder::tree::RelationSource;
 use meridian_planner_logical::names;
 use meridian_planner_syntax::name::QualifiedName;
-use meridian_planner_syntax::relation_names::map_relations;
+use meridian_planner_syntax::printing::sql_text;
+use meridian_planner_syntax::relation_names::{map_relations, with_column_names};
 use meridian_planner_syntax::trees::parse_query_text;
-use meridian_proto::object::ObjectKind;
+use meridian_proto::object::{ObjectKind, SchemaObject, View};
 use meridian_proto::zone::{ZoneDatabase, ZoneRules};
 
 use super::extensions;
@@ -76,9 +78,10 @@ pub(super) fn view_query(catalog: &StatementCatalog, oid: u32) -> Option<String>
     let objects = catalog.objects();
     let object = objects.iter().find(|object| relation_of(object) == oid)?;
     let ObjectKind::View(view) = &object.kind else { return None };
+    let text = with_names_of_view(catalog, object, view).unwrap_or_else(|| view.query.clone());
     if !catalog.searches(PUBLIC)
         && catalog.has_citext()
-        && let Ok(written) = parse_query_text(&view.query)
+        && let Ok(written) = parse_query_text(&text)
         && let relations = catalog.within_view(object).unchecked()
         && let Some(query) = uninterrupted(|| names::described_query(&relations, &written))
         && calls_citext(&query)
@@ -95,7 +98,34 @@ pub(super) fn view_query(catalog: &StatementCatalog, oid: u32) -> Option<String>
         let is_needed = is_hidden && (catalog.resolve(&in_public).is_some() || catalog.object(&in_public).is_some());
         is_needed.then(|| format!("{PUBLIC}.{}", meridian_hyperfunctions::quote_identifier(&name.name)))
     };
-    Some(format!(" {};", map_relations(&view.query, &mut qualify).ok()?))
+    Some(format!(" {};", map_relations(&text, &mut qualify).ok()?))
+}
+
+/// The query with the names that the view has given its columns, since a dump has only the query. `None` if the stored
+/// query has those names.
+fn with_names_of_view(catalog: &StatementCatalog, object: &SchemaObject, view: &View) -> Option<String> {
+    if view.continuous.is_some() {
+        return None;
+    }
+    let written = parse_query_text(&view.query).ok()?;
+    let relations = catalog.within_view(object).unchecked();
+    let mut query = uninterrupted(|| names::described_query(&relations, &written))?;
+    if query.names == view.columns || query.names.len() != view.columns.len() {
+        return None;
+    }
+
+    // A plain SELECT gets aliases, so that its copy can be written to. The printer must reproduce the rest of its text.
+    let mut sources = query.relations.iter().map(|relation| &relation.source);
+    let is_select = !sources.any(|source| matches!(source, RelationSource::Set(_) | RelationSource::Values(_)));
+    let style =
+        [PrintStyle::Terse, PrintStyle::Typed].into_iter().find(|style| print(&query, *style, None) == view.query);
+    match style {
+        Some(style) if is_select => {
+            query.names.clone_from(&view.columns);
+            Some(print(&query, style, None))
+        }
+        _ => with_column_names(&written, &view.columns).ok().map(|outer| sql_text(&outer)),
+    }
 }
 
 /// The definition of a view's rule in `pg_rewrite`.

@@ -62,6 +62,15 @@ ALTER VIEW areas RENAME size TO name;
 ALTER VIEW areas RENAME floor TO level;
 --> error 42703
 
+-- A dump has only the definition of a view, which must so give the names of its columns.
+CREATE VIEW united (low, high) AS SELECT 1, 2 UNION SELECT 3, 4;
+CREATE VIEW single (n) AS VALUES (1);
+DO $$ DECLARE v text; BEGIN FOREACH v IN ARRAY '{areas,united,single}'::text[] LOOP
+    EXECUTE format('CREATE VIEW %s_copy AS %s', v, pg_get_viewdef(v::regclass)); END LOOP; END $$;
+UPDATE areas_copy SET size = 7 WHERE name = 'attic';
+SELECT to_json(areas_copy) FROM areas_copy WHERE name = 'attic';
+SELECT n, low, high FROM united_copy, single_copy ORDER BY low;
+
 -- READ ONLY ends with the savepoint after which it was set.
 BEGIN;
 SAVEPOINT reading;
