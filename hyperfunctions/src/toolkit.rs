@@ -5,6 +5,7 @@
 //! Modules in order; each uses only those above it.
 
 mod points;
+mod point_bytes;
 mod statistics;
 mod counters;
 mod candle;

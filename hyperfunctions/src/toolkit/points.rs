@@ -17,18 +17,14 @@ pub(super) struct TimePoint {
     pub value: f64,
 }
 
-#[derive(Clone, PartialEq, Message)]
+#[derive(Clone, Debug, Default, PartialEq)]
 pub(super) struct PointSeries {
-    #[prost(message, repeated, tag = "1")]
     pub points: Vec<TimePoint>,
     /// Method of `time_weight`.
-    #[prost(bool, tag = "2")]
     pub is_linear: bool,
     /// Number of points that `lttb` or `asap_smooth` aims at.
-    #[prost(uint64, tag = "3")]
     pub resolution: u64,
     /// Bounds of `counter_agg` and `gauge_agg`.
-    #[prost(message, optional, tag = "4")]
     pub bounds: Option<SummaryBounds>,
 }
 

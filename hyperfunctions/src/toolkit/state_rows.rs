@@ -5,15 +5,18 @@ use datafusion::common::Result;
 use meridian_builtins::failures::function_error;
 use meridian_proto::sqlstate::DATA_EXCEPTION;
 use prost::bytes::{Buf, BufMut};
-use prost::encoding::{DecodeContext, WireType, message, skip_field};
+use prost::encoding::{DecodeContext, WireType, encode_varint, encoded_len_varint, message, skip_field};
 use prost::{DecodeError, Message};
 
+use super::point_bytes::{FIRST_MESSAGE_KEY, PAIR_BYTES, read_pair, write_pair};
 use super::states::{StatePeriod, StateTimeline, StateValue};
 
 /// The latest states among which that of a new row is looked for. Most things have only a few.
 const SHARED_STATES_MAX: usize = 8;
 /// The tag of [`StateTimeline::periods`].
 const PERIODS: u32 = 1;
+/// The tag of [`StatePeriod::state`].
+const STATE: u32 = 3;
 
 #[derive(Clone, Debug, Default, PartialEq)]
 pub(super) struct StateRows {
@@ -25,6 +28,8 @@ pub(super) struct StateRows {
     text_bytes: usize,
     /// The last decoded row, whose string is reused.
     decoded: StatePeriod,
+    /// The encoded state of that row, and its position. The next row mostly has the same one.
+    decoded_state: (Vec<u8>, usize),
 }
 
 impl StateRows {
@@ -72,25 +77,33 @@ impl StateRows {
         row_bytes + self.states.capacity() * size_of::<StateValue>() + self.text_bytes
     }
 
-    fn for_each_period(&self, mut take: impl FnMut(&StatePeriod)) {
-        let mut period = StatePeriod::default();
-        for run in self.rows.chunk_by(|one, next| one.1 == next.1) {
-            let state = &self.states[run[0].1];
-            period.state.text.clone_from(&state.text);
-            period.state.number = state.number;
-
-            for (time, _) in run {
-                period.start = *time;
-                period.end = *time;
-                take(&period);
-            }
-        }
+    /// Runs of rows with one state.
+    fn runs(&self) -> impl Iterator<Item = (&StateValue, &[(i64, usize)])> {
+        self.rows.chunk_by(|one, next| one.1 == next.1).map(|run| (&self.states[run[0].1], run))
     }
 }
 
 impl Message for StateRows {
     fn encode_raw(&self, bytes: &mut impl BufMut) {
-        self.for_each_period(|period| message::encode(PERIODS, period, bytes));
+        let mut head = Vec::new();
+        let mut tail = Vec::new();
+        for (state, run) in self.runs() {
+            tail.clear();
+            message::encode(STATE, state, &mut tail);
+            head.clear();
+            head.push(FIRST_MESSAGE_KEY);
+            encode_varint((PAIR_BYTES + tail.len()) as u64, &mut head);
+
+            for (time, _) in run {
+                if *time == 0 {
+                    message::encode(PERIODS, &period_at_zero(state), bytes);
+                } else {
+                    bytes.put_slice(&head);
+                    bytes.put_slice(&write_pair(time.to_le_bytes(), time.to_le_bytes()));
+                    bytes.put_slice(&tail);
+                }
+            }
+        }
     }
 
     fn merge_field(
@@ -104,23 +117,49 @@ impl Message for StateRows {
             return skip_field(wire_type, tag, bytes, context);
         }
 
+        let (known, position) = &self.decoded_state;
+        if wire_type == WireType::LengthDelimited
+            && let Some((start, _, state @ [_, ..])) = read_pair(bytes.chunk())
+            && state == known
+        {
+            self.rows.push((i64::from_le_bytes(start), *position));
+            bytes.advance(1 + PAIR_BYTES + known.len());
+            return Ok(());
+        }
+
         let mut period = std::mem::take(&mut self.decoded);
         period.clear();
         message::merge(wire_type, &mut period, bytes, context)?;
         self.push(period.start, &period.state.text, period.state.number);
+
+        let (known, position) = &mut self.decoded_state;
+        known.clear();
+        message::encode(STATE, &period.state, known);
+        *position = self.rows[self.rows.len() - 1].1;
         self.decoded = period;
         Ok(())
     }
 
     fn encoded_len(&self) -> usize {
         let mut length = 0;
-        self.for_each_period(|period| length += message::encoded_len(PERIODS, period));
+        for (state, run) in self.runs() {
+            let period_bytes = PAIR_BYTES + message::encoded_len(STATE, state);
+            let row_bytes = 1 + encoded_len_varint(period_bytes as u64) + period_bytes;
+            for (time, _) in run {
+                length += if *time == 0 { message::encoded_len(PERIODS, &period_at_zero(state)) } else { row_bytes };
+            }
+        }
         length
     }
 
     fn clear(&mut self) {
         *self = Self::default();
     }
+}
+
+/// Its message has no fields for its times.
+fn period_at_zero(state: &StateValue) -> StatePeriod {
+    StatePeriod { start: 0, end: 0, state: state.clone() }
 }
 
 #[cfg(test)]
@@ -137,13 +176,14 @@ mod tests {
             let mut rows = StateRows::default();
             let mut periods = Vec::new();
             for time in (0..101).map(|row| row * 37 % 101 - 50) {
-                let text = "x".repeat((random.next_u32() % state_count) as usize);
+                let text = "xxxxx".repeat((random.next_u32() % state_count) as usize);
                 rows.push(time, &text, None);
                 periods.push(StatePeriod { start: time, end: time, state: StateValue { text, number: None } });
             }
 
             let bytes = rows.encode_to_vec();
             assert_eq!(bytes, StateTimeline { periods: periods.clone() }.encode_to_vec());
+            assert_eq!(rows.encoded_len(), bytes.len());
 
             periods.sort_by_key(|period| period.start);
             let mut expected = StateTimeline::default();

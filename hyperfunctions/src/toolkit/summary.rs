@@ -71,7 +71,10 @@ impl ToolkitSummary {
         if let Self::Sketch(sketch) = self {
             return write_sketch(sketch, bytes);
         }
-        encode_varint(self.encoded_len() as u64, bytes);
+
+        let length = self.encoded_len();
+        encode_varint(length as u64, bytes);
+        bytes.reserve(length);
         self.encode(bytes);
     }
 
