@@ -367,12 +367,14 @@ fn is_halfway(number: Digits<'_>, fraction: u64, exponent: u64, mantissa_bits: u
         return false;
     };
     let decimal_power = number.exponent + 1 - number.digits.len() as i32;
-    // For a power of two, the lower neighbour is only half as far away, so the midpoint is a quarter step below.
     let quarters = u128::from(mantissa) * 4;
     if quarters == 0 {
         return false;
     }
-    [quarters + 2, quarters - 2, quarters - 1].iter().any(|middle| is_equal(decimal, decimal_power, *middle, power - 2))
+
+    // For a power of two, the lower neighbour is only half as far away, so the midpoint is a quarter step below.
+    let below = if fraction == 0 { quarters - 1 } else { quarters - 2 };
+    [quarters + 2, below].iter().any(|middle| is_equal(decimal, decimal_power, *middle, power - 2))
 }
 
 /// Whether `a` x 10^`a_power` = `b` x 2^`b_power`.
