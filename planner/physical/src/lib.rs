@@ -35,7 +35,6 @@ pub mod look_up;
 pub mod rounds;
 mod long_top;
 mod number_sort;
-mod run_merge;
 mod subtotals;
 mod many_groups;
 pub mod heavy;
