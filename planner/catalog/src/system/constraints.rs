@@ -377,7 +377,13 @@ fn key_columns(database: &str, held: &ConstraintInTable) -> Vec<NamedRow> {
         row.push(("position_in_unique_constraint", place.map(|place| place as i64 + 1).into()));
         row
     };
-    names(held.table, &held.constraint.columns).into_iter().enumerate().map(row).collect()
+
+    let access = held.catalog.view.access(held.table.id.0);
+    let is_shown = |(index, _): &(usize, String)| {
+        let (privileges, _) = held.catalog.actor.column_privileges(&access, held.constraint.columns[*index]);
+        !privileges.is_empty()
+    };
+    names(held.table, &held.constraint.columns).into_iter().enumerate().filter(is_shown).map(row).collect()
 }
 
 /// A reference uses the columns that it points to.

@@ -191,10 +191,8 @@ fn table(catalog: &StatementCatalog, relation: &RelationRow) -> NamedRow {
 fn view(catalog: &StatementCatalog, relation: &RelationRow) -> NamedRow {
     let mut row = named(&catalog.database, relation);
     let check_option = check_option(relation.options.as_deref().unwrap_or_default());
-    row.extend([
-        ("check_option", check_option.as_str().into()),
-        ("view_definition", view_query(catalog, relation.oid).into()),
-    ]);
+    let definition = if roles::is_owner(catalog, relation.oid) { view_query(catalog, relation.oid) } else { None };
+    row.extend([("check_option", check_option.as_str().into()), ("view_definition", definition.into())]);
     let takes_rows = yes_or_no(takes_rows(catalog, relation));
     row.extend(["is_updatable", "is_insertable_into"].map(|name| (name, takes_rows.into())));
     let never = ["is_trigger_updatable", "is_trigger_deletable", "is_trigger_insertable_into"];

@@ -46,6 +46,16 @@ SET ROLE narrow_reader;
 SELECT * FROM shown;
 RESET ROLE;
 
+-- A key shows the columns that the role may use, and only its owner sees the definition of a view.
+CREATE TABLE visits (place int, day date, PRIMARY KEY (place, day));
+GRANT SELECT (day) ON visits TO narrow_reader;
+SET ROLE narrow_reader;
+SELECT column_name, ordinal_position FROM information_schema.key_column_usage WHERE table_name = 'visits';
+SELECT view_definition IS NULL FROM information_schema.views WHERE table_name = 'shown';
+RESET ROLE;
+SELECT view_definition IS NULL FROM information_schema.views WHERE table_name = 'shown';
+DROP TABLE visits;
+
 -- A migration sees the constraints of a table that its open transaction has created.
 GRANT CREATE ON SCHEMA s TO narrow_reader;
 SET ROLE narrow_reader;
