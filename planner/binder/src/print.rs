@@ -7,6 +7,7 @@ mod constants;
 mod citext;
 mod expressions;
 mod calls;
+mod function_rows;
 mod relations;
 mod described;
 
@@ -18,6 +19,7 @@ use meridian_planner_syntax::name::QualifiedName;
 pub use self::citext::calls_citext;
 pub use self::constants::{LabelRename, column_types, relation_constants, renamed_labels, time_constants};
 pub use self::described::ExprDeparser;
+pub use self::function_rows::moves_columns;
 use self::relations::PrintedNames;
 use crate::deeper;
 use crate::tree::{
@@ -36,12 +38,22 @@ pub enum PrintStyle {
     Typed,
 }
 
-/// A relation's column that is about to get a name. `from` is `None` for a new column.
+/// A change of a relation's columns that is about to happen.
 #[derive(Clone, Copy, Debug)]
 pub struct ColumnNaming<'a> {
     pub relation: &'a QualifiedName,
-    pub from: Option<&'a str>,
-    pub to: &'a str,
+    pub change: ColumnChange<'a>,
+}
+
+#[derive(Clone, Copy, Debug)]
+pub enum ColumnChange<'a> {
+    /// New columns behind the others.
+    Add(&'a [String]),
+    Rename {
+        from: &'a str,
+        to: &'a str,
+    },
+    Drop(&'a str),
 }
 
 struct Printer<'a> {
@@ -87,7 +99,11 @@ pub fn used_columns(query: &BoundQuery) -> HashSet<(QualifiedName, String)> {
 
 impl<'a> Printer<'a> {
     fn new(query: &BoundQuery, style: PrintStyle, naming: Option<ColumnNaming<'a>>) -> Self {
-        let mut column_names: HashSet<_> = naming.iter().map(|naming| naming.to.to_owned()).collect();
+        let mut column_names: HashSet<String> = match naming.map(|naming| naming.change) {
+            Some(ColumnChange::Add(added)) => added.iter().cloned().collect(),
+            Some(ColumnChange::Rename { to, .. }) => HashSet::from([to.to_owned()]),
+            Some(ColumnChange::Drop(_)) | None => HashSet::new(),
+        };
         query.visit(&mut |level| {
             column_names.extend(
                 level.relations.iter().flat_map(|relation| &relation.columns).map(|column| column.name.clone()),

@@ -5,7 +5,7 @@ use meridian_hyperfunctions::quote_identifier;
 
 use super::citext::{operator_in, schema_of, schema_of_comparison};
 use super::constants::{constant, quoted, type_name};
-use super::{PrintStyle, Printer, UNPRINTABLE};
+use super::{ColumnChange, PrintStyle, Printer, UNPRINTABLE};
 use crate::casts::CastContext;
 use crate::deeper;
 use crate::registry::ComparisonOp;
@@ -13,7 +13,7 @@ use crate::tree::{
     BoundCase, BoundExpr, BoundQuery, ColumnRef, ConditionalKind, ExprKind, IsTest, OMITTED_BOUNDS, SublinkKind,
     collation_path,
 };
-use crate::types::ExprType;
+use crate::types::{BoundRecord, ExprType};
 
 impl<'a> Printer<'a> {
     pub(super) fn expr(&mut self, value: &'a BoundExpr) -> String {
@@ -170,15 +170,33 @@ impl<'a> Printer<'a> {
         if let Some(ExprKind::Column(ColumnRef { up, relation, .. })) = marker.map(|marker| &marker.node) {
             return quote_identifier(&self.level(*up).relations[*relation].alias);
         }
-        let (text, ExprType::Record(record)) = (format!("ROW({})", self.list(fields)), &row.value_type) else {
-            return UNPRINTABLE.to_owned();
-        };
+        let ExprType::Record(record) = &row.value_type else { return UNPRINTABLE.to_owned() };
+        let text = format!("ROW({})", self.values_of_row(record, fields).join(", "));
         match record.name {
             Some(_) => format!("{text}::{}", type_name(row)),
             None if (1..).zip(&record.fields).all(|(number, field)| field.name == format!("f{number}")) => text,
             // The row of a join with an alias.
             None => format!("{text}{UNPRINTABLE}"),
         }
+    }
+
+    /// A row has NULL for each new column of its type, and no value for a dropped one.
+    fn values_of_row(&mut self, record: &BoundRecord, values: &'a [BoundExpr]) -> Vec<String> {
+        let naming = self.naming.filter(|naming| record.name.as_ref() == Some(naming.relation));
+        let change = naming.map(|naming| naming.change);
+
+        let mut texts = Vec::new();
+        for (field, value) in record.fields.iter().zip(values) {
+            match change {
+                Some(ColumnChange::Add(added)) if added.contains(&field.name) => {}
+                Some(ColumnChange::Drop(dropped)) if field.name == dropped => {}
+                _ => texts.push(self.expr(value)),
+            }
+        }
+        if let Some(ColumnChange::Add(added)) = change {
+            texts.resize(texts.len() + added.len(), "NULL".to_owned());
+        }
+        texts
     }
 
     fn subquery(&mut self, sublink: &'a SublinkKind, query: &'a BoundQuery) -> String {

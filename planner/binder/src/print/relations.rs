@@ -6,7 +6,8 @@ use meridian_hyperfunctions::quote_identifier;
 use meridian_planner_syntax::name::QualifiedName;
 
 use super::constants::name_of;
-use super::{Level, Printer, UNPRINTABLE, name_list, path};
+use super::function_rows::{changed_positions, field_at};
+use super::{ColumnChange, ColumnNaming, Level, Printer, UNPRINTABLE, name_list, path};
 use crate::deeper;
 use crate::registry::TypePattern;
 use crate::tree::{
@@ -19,8 +20,8 @@ use crate::types::{BoundRecord, ExprType};
 pub(super) struct PrintedNames {
     pub alias: String,
     columns: Vec<String>,
-    /// The number of columns that the alias must list.
-    listed: usize,
+    /// The names that the alias must list, which are those after the printer's change of a column.
+    listed: Vec<String>,
 }
 
 impl<'a> Printer<'a> {
@@ -48,8 +49,34 @@ impl<'a> Printer<'a> {
             let name = own.get(position).filter(|_| !is_alias).unwrap_or(&column.name);
             columns.push(unique(name, |name| columns.iter().any(|earlier| earlier == name)));
         }
-        let listed = (0..columns.len()).rfind(|at| own.get(*at) != Some(&columns[*at])).map_or(0, |last| last + 1);
+        let listed = self.listed_names(&relation.source, columns.clone(), own);
         PrintedNames { alias, columns, listed }
+    }
+
+    /// The aliases of the columns, up to the last one that is not the column's own name.
+    fn listed_names(&self, source: &RelationSource, mut aliases: Vec<String>, mut own: Vec<String>) -> Vec<String> {
+        let has_own_names = row_type(source).is_some();
+        let positions = self.naming.map_or_default(|naming| changed_positions(source, naming));
+        for position in positions.into_iter().rev() {
+            if let Some(ColumnNaming { change: ColumnChange::Add(added), .. }) = self.naming {
+                for (place, name) in (position..).zip(added) {
+                    let alias = unique(name, |name| aliases.iter().any(|other| other == name));
+                    aliases.insert(place, alias);
+                }
+                if has_own_names {
+                    own.extend_from_slice(added);
+                }
+            } else {
+                aliases.remove(position);
+                if has_own_names {
+                    own.remove(position);
+                }
+            }
+        }
+
+        let last = (0..aliases.len()).rfind(|at| own.get(*at) != Some(&aliases[*at]));
+        aliases.truncate(last.map_or(0, |last| last + 1));
+        aliases
     }
 
     /// The names that the columns have without an alias; none for functions, unless they return a relation's rows.
@@ -71,16 +98,26 @@ impl<'a> Printer<'a> {
 
     /// Like [`Self::own_names`], after a column is renamed.
     fn new_names(&self, source: &RelationSource) -> Vec<String> {
-        let naming = self.naming.filter(|naming| stored_name(source) == Some(naming.relation));
-        let renamed = |name: String| {
-            naming.filter(|naming| naming.from == Some(&name)).map_or(name, |naming| naming.to.to_owned())
-        };
-        self.own_names(source).into_iter().map(renamed).collect()
+        let relation = stored_name(source);
+        self.own_names(source).iter().map(|name| self.new_name(relation, name)).collect()
+    }
+
+    fn new_name(&self, relation: Option<&QualifiedName>, column: &str) -> String {
+        match self.naming {
+            Some(ColumnNaming { relation: changed, change: ColumnChange::Rename { from, to } })
+                if relation == Some(changed) && from == column =>
+            {
+                to.to_owned()
+            }
+            _ => column.to_owned(),
+        }
     }
 
     pub(super) fn column(&mut self, ColumnRef { up, relation, position }: ColumnRef) -> String {
         let source = &self.level(up).query.relations[relation].source;
-        if let Some(name) = stored_name(source) {
+        if let Some((record, within)) = field_at(source, position) {
+            self.used.extend(record.name.clone().map(|name| (name, record.fields[within].name.clone())));
+        } else if let Some(name) = stored_name(source) {
             let column = self.own_names(source).into_iter().nth(position);
             self.used.extend(column.map(|column| (name.clone(), column)));
         }
@@ -94,9 +131,7 @@ impl<'a> Printer<'a> {
     pub(super) fn field(&mut self, record: &BoundRecord, position: usize) -> String {
         let name = &record.fields[position].name;
         self.used.extend(record.name.clone().map(|relation| (relation, name.clone())));
-        let naming =
-            self.naming.filter(|naming| record.name.as_ref() == Some(naming.relation) && naming.from == Some(name));
-        naming.map_or(name.as_str(), |naming| naming.to).to_owned()
+        self.new_name(record.name.as_ref(), name)
     }
 
     pub(super) fn locks(&self, query: &BoundQuery) -> String {
@@ -146,8 +181,8 @@ impl<'a> Printer<'a> {
     fn relation(&mut self, index: usize) -> String {
         let relation = &self.level(0).query.relations[index];
         let PrintedNames { alias, columns, listed } = &self.level(0).relations[index];
-        let list = definitions(relation, columns).or_else(|| (*listed > 0).then(|| name_list(&columns[..*listed])));
-        let listed = *listed;
+        let list = definitions(relation, columns).or_else(|| (!listed.is_empty()).then(|| name_list(listed)));
+        let has_grown_row = relation.has_marker && listed.len() > columns.len();
         let (own, alias) = (alias.clone(), format!(" AS {}{}", quote_identifier(alias), list.as_deref().unwrap_or("")));
         let named = |schema: Option<&str>, name: &str| {
             path(schema, name) + if name == own && list.is_none() { "" } else { &alias }
@@ -170,12 +205,9 @@ impl<'a> Printer<'a> {
                 format!("{}({}){alias}", if is_lateral { "LATERAL " } else { "" }, self.query(query))
             }
             RelationSource::Functions { calls, with_ordinality } => {
-                // Aliases go by position, so none of their columns may be dropped.
-                if let Some(record) = row_type(&relation.source) {
-                    (0..listed.min(record.fields.len())).for_each(|position| drop(self.field(record, position)));
-                }
                 let ordinality = if *with_ordinality { " WITH ORDINALITY" } else { "" };
-                format!("{}{ordinality}{alias}", self.functions(calls, *with_ordinality))
+                let functions = self.functions(calls, *with_ordinality) + ordinality;
+                if has_grown_row { self.without_new_column(index, &functions, calls) } else { functions + &alias }
             }
             RelationSource::Values(_)
             | RelationSource::Set(_)
@@ -192,19 +224,25 @@ impl<'a> Printer<'a> {
             return self.expr(only);
         }
 
-        // Aliases go by position, so none of their columns may be dropped.
-        for call in calls {
-            if let ExprType::Record(record) = &call.value_type {
-                (0..record.fields.len()).for_each(|position| drop(self.field(record, position)));
-            }
-        }
-
         if calls.iter().all(is_plain_unnest) {
             let arrays: Vec<_> = calls.iter().flat_map(BoundExpr::operands).map(|array| self.expr(array)).collect();
             return format!("unnest({})", arrays.join(", "));
         }
         let items: Vec<_> = calls.iter().map(|call| self.item_of_rows_from(call)).collect();
         format!("ROWS FROM ({})", items.join(", "))
+    }
+
+    /// A subquery with the present columns of functions. As in PostgreSQL, their whole row gains no column.
+    fn without_new_column(&self, index: usize, functions: &str, calls: &[BoundExpr]) -> String {
+        let PrintedNames { alias, columns, listed } = &self.level(0).relations[index];
+        let is_taken =
+            |name: &str| self.levels.iter().flat_map(|level| &level.relations).any(|other| other.alias == name);
+        let inner = unique(alias, is_taken);
+        let items: Vec<String> = columns.iter().map(|column| path(Some(&inner), column)).collect();
+        let from = format!("{functions} AS {}{}", quote_identifier(&inner), name_list(listed));
+
+        let lateral = if calls.iter().any(|call| call.reads_level(0)) { "LATERAL " } else { "" };
+        format!("{lateral}(SELECT {} FROM {from}) AS {}", items.join(", "), quote_identifier(alias))
     }
 
     fn item_of_rows_from(&mut self, call: &'a BoundExpr) -> String {

@@ -5,6 +5,7 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use meridian_planner_base::error::SqlError;
+use meridian_planner_binder::print::ColumnChange;
 use meridian_planner_catalog::definition_printer::DefinitionPrinter;
 use meridian_planner_catalog::statement_catalog::StatementCatalog;
 use meridian_planner_syntax::name::QualifiedName;
@@ -73,7 +74,7 @@ impl DdlExecutor<'_> {
             let column = column_mut(&mut table, name)?;
             (column.missing, column.not_null) = (Some(value.clone()), new.column.not_null);
         }
-        self.keep_columns(table, (None, Some(name)), catalog).await?;
+        self.keep_columns(table, ColumnChange::Add(std::slice::from_ref(name)), catalog).await?;
         Box::pin(self.follow_new_field(&before)).await?;
         if initial == InitialValue::Backfill {
             self.fill(&before, vec![(name.clone(), None)], cancel).await?;
@@ -133,7 +134,7 @@ impl DdlExecutor<'_> {
         if table.schema.columns.is_empty() {
             catalog.view.cluster_version().require(ClusterVersion::THIRD, "a table without columns")?;
         }
-        self.keep_columns(table, (Some(name), None), &catalog).await?;
+        self.keep_columns(table, ColumnChange::Drop(name), &catalog).await?;
         Box::pin(self.detach_field(name, &what, cascade, &catalog)).await
     }
 
@@ -149,7 +150,7 @@ impl DdlExecutor<'_> {
         check_column_name(&table, to)?;
         self.triggers_of_column(&before, from, to)?.into_iter().try_for_each(|trigger| self.queue_altered(trigger))?;
         to.clone_into(&mut column_mut(&mut table, from)?.name);
-        self.keep_columns(table, (Some(from), Some(to)), catalog).await?;
+        self.keep_columns(table, ColumnChange::Rename { from, to }, catalog).await?;
         Box::pin(self.follow_field(&before.name, (from, to), catalog)).await
     }
 

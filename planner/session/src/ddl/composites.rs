@@ -5,6 +5,9 @@
 use std::sync::Arc;
 
 use meridian_planner_base::error::SqlError;
+use meridian_planner_base::supervision::uninterrupted;
+use meridian_planner_binder::print::{ColumnChange, ColumnNaming, moves_columns};
+use meridian_planner_binder::tree::BoundQuery;
 use meridian_planner_catalog::statement_catalog::{PUBLIC, StatementCatalog};
 use meridian_planner_syntax::name::QualifiedName;
 use meridian_planner_syntax::routines::qualified;
@@ -22,7 +25,7 @@ use tokio_util::sync::CancellationToken;
 
 use super::DdlExecutor;
 use super::create_table::defined;
-use super::definitions::{has_columns_behind_row, height};
+use super::definitions::height;
 use super::domains::{casts_to, used_by, views_casting};
 use super::expression_dependents::named_by;
 use super::table_expressions::all_expressions;
@@ -59,7 +62,6 @@ impl DdlExecutor<'_> {
         cancel: &CancellationToken,
     ) -> Result<(), SqlError> {
         let mut attributes = object.parts().to_vec();
-        let (mut renamed, mut cascades) = (None, false);
         match action {
             TableAction::AddColumn(new) => {
                 check_free(object, &new.column.name)?;
@@ -74,7 +76,7 @@ impl DdlExecutor<'_> {
                     check_unused(object, catalog, |table, column| is_compared(table, column.id))?;
                 }
             }
-            TableAction::DropColumn { name, if_exists, cascade } => {
+            TableAction::DropColumn { name, if_exists, cascade: _ } => {
                 let place = match place_of(object, name) {
                     Err(missing) => return self.session.skip_if(*if_exists, missing),
                     Ok(place) => place,
@@ -87,7 +89,6 @@ impl DdlExecutor<'_> {
                     column,
                     text: String::new(),
                 }))?;
-                cascades = *cascade;
             }
             TableAction::SetType(new) => {
                 let place = place_of(object, &new.column)?;
@@ -106,25 +107,35 @@ impl DdlExecutor<'_> {
                 let place = place_of(object, from)?;
                 check_free(object, to)?;
                 attributes[place].name.clone_from(to);
-                renamed = Some((from.as_str(), to.as_str()));
             }
             _ => {}
         }
+
+        let type_name = QualifiedName { schema: Some(object.namespace.clone()), name: object.name.clone() };
+        let policies = self.policy_readers(&type_name, catalog);
         self.queue_altered(SchemaObject { kind: ObjectKind::Composite(attributes), ..object.clone() })?;
-        if let Some(names) = renamed {
-            self.follow_field(&object.name, names, catalog).await?;
+
+        let cascades = matches!(action, TableAction::DropColumn { cascade: true, .. });
+        if let TableAction::RenameColumn { from, to } = action {
+            self.follow_field(&object.name, (from, to), catalog).await?;
         }
         if let TableAction::DropColumn { name, .. } = action {
             self.detach_field(name, &format!("an attribute of type {}", object.name), cascades, catalog).await?;
         }
-        self.follow_attributes(object, renamed, cascades, catalog, cancel).await
+
+        let naming = naming_of(action, &type_name);
+        self.follow_attribute_in_views(object, naming, cascades, catalog, cancel).await?;
+        if let Some(naming) = naming {
+            self.follow_positions(policies, naming).await?;
+        }
+        self.check_users_of_attributes(object, cascades, catalog).await
     }
 
-    /// Checks that the views and tables that were valid in `before` still are, if need be with a field's new name.
-    async fn follow_attributes(
+    /// Keeps the meaning that the views had in `before`, or drops those that have lost an attribute.
+    async fn follow_attribute_in_views(
         &mut self,
         object: &SchemaObject,
-        renamed: Option<(&str, &str)>,
+        naming: Option<ColumnNaming<'_>>,
         cascades: bool,
         before: &StatementCatalog,
         cancel: &CancellationToken,
@@ -136,37 +147,62 @@ impl DdlExecutor<'_> {
         let mut views: Vec<_> = before.objects().into_iter().filter_map(bound).collect();
         // A view can only be bound once the views below it have their new SQL.
         views.sort_by_cached_key(|(query, ..)| height(query));
-        let type_name = QualifiedName { schema: Some(object.namespace.clone()), name: object.name.clone() };
         for (query, view_object, view) in views {
             let after = self.session.describing_catalog(false).await?;
             if after.overlay.dropped_objects.contains(&view_object.oid) {
                 continue;
             }
-            if self.bound_view(&view.query, &after).is_some() {
-                if renamed.is_none() && has_columns_behind_row(&query, &type_name) {
-                    return Err(named_by(&object.name, &format!("view {}", view_object.name)));
-                }
-                continue;
-            }
-            let is_valid = |text: &String| self.bound_view(text, &after).is_some();
-            let followed = renamed.and_then(|(from, to)| field_renamings(&view.query, from, to).find(is_valid));
-            match (followed, renamed) {
-                (Some(query), _) => self.queue_altered(SchemaObject {
-                    kind: ObjectKind::View(View { query, ..view }),
+            match self.followed_text(&view.query, &query, naming, &after) {
+                Some(text) if text == view.query => {}
+                Some(text) => self.queue_altered(SchemaObject {
+                    kind: ObjectKind::View(View { query: text, ..view }),
                     ..SchemaObject::clone(&view_object)
                 })?,
-                (None, Some(_)) => return Err(named_by(&object.name, &format!("view {}", view_object.name))),
-                (None, None) => {
-                    self.remove_views(
-                        vec![view_object],
-                        &format!("an attribute of type {}", object.name),
-                        cascades,
-                        cancel,
-                    )
-                    .await?;
+                None if naming.is_some_and(|naming| !matches!(naming.change, ColumnChange::Drop(_))) => {
+                    return Err(named_by(&object.name, &format!("view {}", view_object.name)));
+                }
+                None => {
+                    let what = format!("an attribute of type {}", object.name);
+                    self.remove_views(vec![view_object], &what, cascades, cancel).await?;
                 }
             }
         }
+        Ok(())
+    }
+
+    /// The text of a view after the change of an attribute; `None` if no text has the meaning of its bound `query`.
+    fn followed_text(
+        &self,
+        text: &str,
+        query: &BoundQuery,
+        naming: Option<ColumnNaming<'_>>,
+        after: &StatementCatalog,
+    ) -> Option<String> {
+        let binder = self.view_binder(after);
+        let is_unchanged = if naming.is_some_and(|naming| moves_columns(query, naming)) {
+            uninterrupted(|| binder.means(text, query, naming))
+        } else {
+            self.bound_view(text, after).is_some()
+        };
+        if is_unchanged {
+            return Some(text.to_owned());
+        }
+
+        if let Some(ColumnNaming { change: ColumnChange::Rename { from, to }, .. }) = naming
+            && let Some(renamed) = field_renamings(text, from, to).find(|text| self.bound_view(text, after).is_some())
+        {
+            return Some(renamed);
+        }
+        uninterrupted(|| binder.printed(query, naming))
+    }
+
+    /// Checks that the expressions of tables and routines that were valid in `before` still are.
+    async fn check_users_of_attributes(
+        &mut self,
+        object: &SchemaObject,
+        cascades: bool,
+        before: &StatementCatalog,
+    ) -> Result<(), SqlError> {
         let after = self.session.describing_catalog(false).await?;
         for stored in before.tables() {
             let Some(followed) = after.table(stored.id) else { continue };
@@ -291,6 +327,17 @@ fn check_unbuilt(object: &SchemaObject, catalog: &StatementCatalog) -> Result<()
         }
     }
     Ok(())
+}
+
+/// `None` for an action that leaves the names of the attributes as they are.
+fn naming_of<'a>(action: &'a TableAction, relation: &'a QualifiedName) -> Option<ColumnNaming<'a>> {
+    let change = match action {
+        TableAction::AddColumn(new) => ColumnChange::Add(std::slice::from_ref(&new.column.name)),
+        TableAction::DropColumn { name, .. } => ColumnChange::Drop(name),
+        TableAction::RenameColumn { from, to } => ColumnChange::Rename { from, to },
+        _ => return None,
+    };
+    Some(ColumnNaming { relation, change })
 }
 
 fn place_of(object: &SchemaObject, name: &str) -> Result<usize, SqlError> {

@@ -6,8 +6,8 @@ use meridian_hyperfunctions::quote_identifier;
 use meridian_planner_base::error::SqlError;
 use meridian_planner_base::supervision::uninterrupted;
 use meridian_planner_binder::binder::check_takes_check_option;
-use meridian_planner_binder::print::{ColumnNaming, relation_constants, used_columns};
-use meridian_planner_binder::tree::{BoundExpr, BoundQuery, ExprKind, RelationSource};
+use meridian_planner_binder::print::{ColumnChange, ColumnNaming, moves_columns, relation_constants, used_columns};
+use meridian_planner_binder::tree::{BoundQuery, ExprKind, RelationSource};
 use meridian_planner_binder::types::ExprType;
 use meridian_planner_catalog::statement_catalog::{PUBLIC, StatementCatalog};
 use meridian_planner_logical::stored::DefinitionBinder;
@@ -92,16 +92,15 @@ impl DdlExecutor<'_> {
         readers.filter(|reader| used_columns(&reader.query).contains(&column)).map(|reader| reader.object).collect()
     }
 
-    /// Keeps a table with a column that is new, renamed or dropped. `from` and `to` are the column's names, and
-    /// `catalog` has the table as it was.
+    /// Keeps a table with a column that is new, renamed or dropped. `catalog` has the table as it was.
     pub(super) async fn keep_columns(
         &mut self,
         table: Table,
-        (from, to): (Option<&str>, Option<&str>),
+        change: ColumnChange<'_>,
         catalog: &StatementCatalog,
     ) -> Result<(), SqlError> {
         let name = name_of(&table);
-        let (readers, naming) = (self.readers(&name, catalog), to.map(|to| ColumnNaming { relation: &name, from, to }));
+        let readers = self.readers(&name, catalog);
         // The text of a row gives its values by position.
         let is_row =
             |used: &ExprType| matches!(used.innermost(), ExprType::Record(row) if row.name.as_ref() == Some(&name));
@@ -111,16 +110,50 @@ impl DdlExecutor<'_> {
                     && matches!(&part.node, ExprKind::Cast(text, _) if matches!(text.node, ExprKind::Constant(_)))
             })
         };
-        if let Some(reader) = readers.iter().find(has_text_of_row).filter(|_| from.is_none() || to.is_none()) {
+        if !matches!(change, ColumnChange::Rename { .. })
+            && let Some(reader) = readers.iter().find(has_text_of_row)
+        {
             let message = format!("view {} has a row of {} as a literal", reader.object.name, name.name);
             return Err(SqlError::unsupported(message).with_hint("Write the row as ROW(...) in the view."));
         }
         let columns: Vec<_> = table.schema.columns.iter().map(|column| column.name.clone()).collect();
         let policies = self.policy_readers(&name, catalog);
         self.session.queue_table(table)?;
-        self.keep_meanings(readers, &name, &columns, naming).await?;
-        let Some(naming) = naming else { return Ok(()) };
-        self.follow_column(policies, naming).await
+
+        let naming = ColumnNaming { relation: &name, change };
+        self.keep_meanings(readers, &columns, naming).await?;
+        match change {
+            ColumnChange::Drop(_) => self.follow_positions(policies, naming).await,
+            ColumnChange::Add(_) | ColumnChange::Rename { .. } => self.follow_column(policies, naming).await,
+        }
+    }
+
+    /// Gives a view a new query, which may have further columns. `catalog` has the view as it was.
+    pub(super) async fn replace_view(
+        &mut self,
+        replaced: &SchemaObject,
+        new: SchemaObject,
+        catalog: &StatementCatalog,
+    ) -> Result<(), SqlError> {
+        let added: Vec<String> = match (&replaced.kind, &new.kind) {
+            (ObjectKind::View(was), ObjectKind::View(now)) => {
+                now.columns.iter().skip(was.columns.len()).cloned().collect()
+            }
+            _ => Vec::new(),
+        };
+        self.session.queue_ddl(MetaCommand::AlterObject(SchemaObject { oid: replaced.oid, ..new }))?;
+        if added.is_empty() {
+            return Ok(());
+        }
+
+        let name = QualifiedName { schema: Some(replaced.namespace.clone()), name: replaced.name.clone() };
+        let naming = ColumnNaming { relation: &name, change: ColumnChange::Add(&added) };
+        let mut readers = self.readers(&name, catalog);
+        readers.retain(|reader| reader.object.oid != replaced.oid && moves_columns(&reader.query, naming));
+        self.keep_meanings(readers, &[], naming).await?;
+
+        let policies = self.policy_readers(&name, catalog);
+        self.follow_positions(policies, naming).await
     }
 
     /// The views and policies that read the column follow its new name.
@@ -148,8 +181,8 @@ impl DdlExecutor<'_> {
         let kind = ObjectKind::View(View { columns: columns.clone(), ..view.clone() });
         self.session.queue_ddl(MetaCommand::AlterObject(SchemaObject { kind, ..object.clone() }))?;
 
-        let naming = ColumnNaming { relation: &name, from: Some(from), to };
-        self.keep_meanings(readers, &name, &columns, Some(naming)).await?;
+        let naming = ColumnNaming { relation: &name, change: ColumnChange::Rename { from, to } };
+        self.keep_meanings(readers, &columns, naming).await?;
         self.follow_column(policies, naming).await
     }
 
@@ -157,27 +190,25 @@ impl DdlExecutor<'_> {
     pub(super) async fn keep_meanings(
         &mut self,
         mut readers: Vec<DependentView>,
-        relation: &QualifiedName,
         columns: &[String],
-        naming: Option<ColumnNaming<'_>>,
+        naming: ColumnNaming<'_>,
     ) -> Result<(), SqlError> {
         // A view can only be bound once the views below it have their new SQL.
         readers.sort_by_cached_key(|reader| height(&reader.query));
-        let adds_column = naming.is_some_and(|naming| naming.from.is_none());
         for reader in readers {
-            if adds_column && has_columns_behind_row(&reader.query, relation) {
-                return Err(cannot_follow(&reader, relation));
-            }
-
             let after = self.session.describing_catalog(false).await?;
             let binder = self.view_binder(&after);
-            if uninterrupted(|| binder.means(&reader.view.query, &reader.query, naming)) {
+            if uninterrupted(|| binder.means(&reader.view.query, &reader.query, Some(naming))) {
                 continue;
             }
-            let printed = uninterrupted(|| binder.printed(&reader.query, naming));
-            let query = printed.map_or_else(|| shielded(&reader, relation, columns, naming), Ok)?;
+            let query = match uninterrupted(|| binder.printed(&reader.query, Some(naming))) {
+                Some(printed) => printed,
+                // A subquery can stand for a relation, but not for its row type.
+                None if moves_columns(&reader.query, naming) => return Err(cannot_follow(&reader, naming.relation)),
+                None => shielded(&reader, columns, naming)?,
+            };
             if self.bound_view(&query, &after).is_none() {
-                return Err(cannot_follow(&reader, relation));
+                return Err(cannot_follow(&reader, naming.relation));
             }
             let kind = ObjectKind::View(View { query, ..reader.view });
             self.session
@@ -197,9 +228,7 @@ impl DdlExecutor<'_> {
         let is_row =
             |used: &ExprType| matches!(used.innermost(), ExprType::Record(row) if row.name.as_ref() == Some(relation));
         let has_rows = |reader: &DependentView| reader.query.any(&mut |part, _| is_row(&part.value_type));
-        let stored = path(namespace, &relation.name);
         let names_type = |object: &Arc<SchemaObject>| match &object.kind {
-            ObjectKind::Routine(routine) => routine.definition.contains(&stored),
             ObjectKind::View(view) => {
                 types_in(&view.query).iter().any(|type_name| is_relation(type_name, namespace, &relation.name))
             }
@@ -207,7 +236,7 @@ impl DdlExecutor<'_> {
         };
         // Binding all views takes time, so it needs a sign that the rows travel as values.
         let mut others = catalog.objects();
-        if readers.iter().any(has_rows) || others.iter().any(names_type) {
+        if readers.iter().any(has_rows) || is_named_by_routine(relation, catalog) || others.iter().any(names_type) {
             others.retain(|object| readers.iter().all(|known| known.object.oid != object.oid));
             readers.extend(others.into_iter().filter_map(reader).filter(has_rows));
         }
@@ -226,6 +255,16 @@ pub(super) fn name_of(table: &Table) -> QualifiedName {
     QualifiedName { schema: Some(table.namespace.clone()), name: table.name.clone() }
 }
 
+/// Whether a routine may take or return the rows of a relation.
+pub(super) fn is_named_by_routine(relation: &QualifiedName, catalog: &StatementCatalog) -> bool {
+    let stored = path(relation.schema.as_deref().unwrap_or(PUBLIC), &relation.name);
+    let names_it = |object: &Arc<SchemaObject>| match &object.kind {
+        ObjectKind::Routine(routine) => routine.definition.contains(&stored),
+        _ => false,
+    };
+    catalog.objects().iter().any(names_it)
+}
+
 /// The number of views in the longest chain below a query.
 pub(crate) fn height(query: &BoundQuery) -> usize {
     let mut most = 0;
@@ -239,24 +278,6 @@ pub(crate) fn height(query: &BoundQuery) -> usize {
     most
 }
 
-/// Whether a ROWS FROM has further columns behind a row of this relation. Their aliases go by position.
-pub(super) fn has_columns_behind_row(query: &BoundQuery, relation: &QualifiedName) -> bool {
-    let is_row =
-        |call: &BoundExpr| matches!(&call.value_type, ExprType::Record(row) if row.name.as_ref() == Some(relation));
-    let mut is_found = false;
-    query.visit(&mut |level| {
-        for read in &level.relations {
-            if let RelationSource::Functions { calls, with_ordinality } = &read.source
-                && let [earlier @ .., last] = calls.as_slice()
-                && !earlier.is_empty()
-            {
-                is_found |= earlier.iter().any(is_row) || (*with_ordinality && is_row(last));
-            }
-        }
-    });
-    is_found
-}
-
 fn cannot_follow(reader: &DependentView, relation: &QualifiedName) -> SqlError {
     let message = format!("view {} cannot follow this change of {}", reader.object.name, relation.name);
     SqlError::unsupported(message).with_hint("Drop the view, and create it again afterwards.")
@@ -264,15 +285,15 @@ fn cannot_follow(reader: &DependentView, relation: &QualifiedName) -> SqlError {
 
 /// For a query that cannot be printed: its text with a subquery in place of the relation, which has the used columns
 /// under their former names.
-fn shielded(
-    reader: &DependentView,
-    name: &QualifiedName,
-    columns: &[String],
-    naming: Option<ColumnNaming<'_>>,
-) -> Result<String, SqlError> {
+fn shielded(reader: &DependentView, columns: &[String], naming: ColumnNaming<'_>) -> Result<String, SqlError> {
+    let name = naming.relation;
     let (used, mut items) = (used_columns(&reader.query), Vec::new());
     for column in columns {
-        let old = naming.filter(|naming| naming.to == column).map_or(Some(column.as_str()), |naming| naming.from);
+        let old = match naming.change {
+            ColumnChange::Add(added) if added.contains(column) => None,
+            ColumnChange::Rename { from, to } if to == column => Some(from),
+            _ => Some(column.as_str()),
+        };
         let old = old.filter(|old| used.contains(&(name.clone(), (*old).to_owned())));
         items.extend(old.map(|old| format!("{} AS {}", quote_identifier(column), quote_identifier(old))));
     }

@@ -62,7 +62,7 @@ impl DdlExecutor<'_> {
             check_plain_view(&replaced)?;
             check_no_cycle(&object, &catalog)?;
             check_replaceable(&replaced, &object)?;
-            self.session.queue_ddl(MetaCommand::AlterObject(SchemaObject { oid: replaced.oid, ..object }))?;
+            Box::pin(self.replace_view(&replaced, object, &catalog)).await?;
         } else if let Err(taken) = check_name(&object, &catalog) {
             self.session.skip_if(create.if_not_exists, taken)?;
         } else {

@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use meridian_planner_base::error::SqlError;
 use meridian_planner_base::supervision::uninterrupted;
-use meridian_planner_binder::print::{ColumnNaming, used_columns};
+use meridian_planner_binder::print::{ColumnNaming, moves_columns, used_columns};
 use meridian_planner_binder::tree::BoundQuery;
 use meridian_planner_catalog::definition_printer::DefinitionPrinter;
 use meridian_planner_catalog::statement_catalog::StatementCatalog;
@@ -23,7 +23,7 @@ use meridian_proto::sqlstate::{DUPLICATE_OBJECT, INVALID_PARAMETER_VALUE, SYNTAX
 use sqlparser::ast;
 
 use super::DdlExecutor;
-use super::definitions::name_of;
+use super::definitions::{is_named_by_routine, name_of};
 use super::table_expressions::may_name;
 
 /// A condition of a policy, bound as a query over its table.
@@ -174,12 +174,13 @@ impl DdlExecutor<'_> {
 
     /// The conditions that may read a relation, without those that cannot be bound anyway.
     pub(super) fn policy_readers(&self, relation: &QualifiedName, catalog: &StatementCatalog) -> Vec<BoundCondition> {
+        let is_returned = is_named_by_routine(relation, catalog);
         let mut readers = Vec::new();
         for table in catalog.tables() {
+            let may_read =
+                |text: &&String| is_returned || table.name == relation.name || may_name(text, &relation.name);
             for policy in &table.row_security.policies {
-                for text in
-                    policy.conditions().filter(|text| table.name == relation.name || may_name(text, &relation.name))
-                {
+                for text in policy.conditions().filter(may_read) {
                     let query = query_text(&table, text).ok().and_then(|query| self.bound_view(&query, catalog));
                     readers.extend(query.map(|query| BoundCondition {
                         table: Arc::clone(&table),
@@ -193,7 +194,23 @@ impl DdlExecutor<'_> {
         readers
     }
 
-    /// Gives a new text to each condition whose text means something else now that a column has got its name.
+    /// Like [`Self::follow_column`], for only the conditions in which the change moves the columns of a function.
+    pub(super) async fn follow_positions(
+        &mut self,
+        mut readers: Vec<BoundCondition>,
+        naming: ColumnNaming<'_>,
+    ) -> Result<(), SqlError> {
+        let catalog = self.session.current_catalog();
+        // CASCADE has dropped the policies that used the column.
+        let is_left = |reader: &BoundCondition| {
+            let Some(table) = catalog.table(reader.table.id) else { return false };
+            table.row_security.policies.iter().any(|policy| policy.name == reader.policy)
+        };
+        readers.retain(|reader| is_left(reader) && moves_columns(&reader.query, naming));
+        self.follow_column(readers, naming).await
+    }
+
+    /// Gives a new text to each condition whose text means something else after the change of a column.
     pub(super) async fn follow_column(
         &mut self,
         readers: Vec<BoundCondition>,

@@ -56,16 +56,8 @@ DROP TYPE mood;
 DROP FUNCTION first_sites;
 --> error 2BP01
 
--- No change of a row type moves the columns of a view.
+-- A view follows the columns of its rows, and protects them. `moved_columns.sql` has more changes of row types.
 ALTER TABLE sites RENAME name TO label;
 SELECT * FROM listed ORDER BY id;
 ALTER TABLE sites DROP COLUMN label;
 --> error 2BP01
---! ALTER TABLE sites ADD COLUMN floor int;
---> error 0A000
-CREATE TYPE span AS (low int, high int);
-CREATE FUNCTION spans() RETURNS SETOF span LANGUAGE sql AS 'SELECT 1, 2';
-CREATE VIEW spanned AS SELECT * FROM ROWS FROM (spans(), generate_series(5, 5)) r (low, high, n);
---! ALTER TYPE span ADD ATTRIBUTE middle int;
---> error 0A000
-SELECT * FROM spanned;

@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use meridian_hyperfunctions::quote_identifier;
 use meridian_planner_base::error::SqlError;
-use meridian_planner_binder::print::ColumnNaming;
+use meridian_planner_binder::print::{ColumnChange, ColumnNaming};
 use meridian_planner_catalog::continuous::{ResolvedAggregate, time_column};
 use meridian_planner_catalog::statement_catalog::StatementCatalog;
 use meridian_planner_logical::bucketed::BucketedQuery;
@@ -95,11 +95,11 @@ impl DdlExecutor<'_> {
         let ObjectKind::View(view) = &mut renamed.kind else { return Ok(()) };
         to.clone_into(view.columns.iter_mut().find(|name| *name == from).ok_or_else(|| no_column(from, &name.name))?);
         let (readers, columns) = (self.readers(&name, catalog), view.columns.clone());
-        let (policies, naming) =
-            (self.policy_readers(&name, catalog), ColumnNaming { relation: &name, from: Some(from), to });
+        let policies = self.policy_readers(&name, catalog);
+        let naming = ColumnNaming { relation: &name, change: ColumnChange::Rename { from, to } };
         self.session.queue_ddl(MetaCommand::AlterObject(renamed))?;
         self.rename_column(Table::clone(&aggregate.materialization), from, to, catalog).await?;
-        self.keep_meanings(readers, &name, &columns, Some(naming)).await?;
+        self.keep_meanings(readers, &columns, naming).await?;
         self.follow_column(policies, naming).await
     }
 
