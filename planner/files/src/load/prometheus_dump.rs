@@ -1,14 +1,14 @@
 //! The output of `promtool tsdb dump`, with lines like `{__name__="up", job="node"} 1 1700000000000`. Its rows have the
 //! columns of remote write.
 
-use std::io::{self, BufRead, Read};
+use std::io;
 use std::str::Chars;
 
 use meridian_proto::SqlType;
 use serde_json::{Map, Value};
 
 use super::input::TextReader;
-use super::record::{CellKind, RECORD_BYTES_MAX, TextRecord, malformed};
+use super::record::{CellKind, TextRecord, malformed};
 
 pub(super) const DUMP_COLUMNS: [(&str, SqlType); 4] =
     [("time", SqlType::Timestamptz), ("name", SqlType::Text), ("labels", SqlType::Jsonb), ("value", SqlType::Float8)];
@@ -23,13 +23,7 @@ pub(super) fn is_dump(head: &[u8]) -> bool {
 pub(super) fn for_samples(mut text: TextReader, mut visit: impl FnMut(&TextRecord) -> bool) -> io::Result<()> {
     let mut record = TextRecord::default();
     let mut line = String::new();
-    loop {
-        line.clear();
-        record.clear();
-        record.line += 1;
-        if text.by_ref().take(RECORD_BYTES_MAX as u64).read_line(&mut line)? == 0 {
-            return Ok(());
-        }
+    while record.begin_line(&mut text, &mut line)? {
         if line.trim().is_empty() {
             continue;
         }
@@ -40,9 +34,10 @@ pub(super) fn for_samples(mut text: TextReader, mut visit: impl FnMut(&TextRecor
             ));
         }
         if !visit(&record) {
-            return Ok(());
+            break;
         }
     }
+    Ok(())
 }
 
 fn read_sample(line: &str, record: &mut TextRecord) -> Option<()> {

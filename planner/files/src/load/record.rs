@@ -1,6 +1,6 @@
 //! One row of a text file, before its values have types.
 
-use std::io;
+use std::io::{self, BufRead, Read};
 use std::ops::Range;
 
 use super::options::TextDialect;
@@ -34,6 +34,14 @@ impl TextRecord {
     pub(super) fn clear(&mut self) {
         self.bytes.clear();
         self.cells.clear();
+    }
+
+    /// Becomes the empty row of the next line, and reads that line into `line`. Returns false at the end of `text`.
+    pub(super) fn begin_line(&mut self, text: impl BufRead, line: &mut String) -> io::Result<bool> {
+        line.clear();
+        self.clear();
+        self.line += 1;
+        Ok(Read::take(text, RECORD_BYTES_MAX as u64).read_line(line)? > 0)
     }
 
     #[inline]

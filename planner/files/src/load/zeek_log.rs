@@ -2,18 +2,18 @@
 //! The format is that of "Zeek Log Formats and Inspection" in Zeek's manual.
 
 use std::borrow::Cow;
-use std::io::{self, BufRead, Read};
+use std::io::{self, BufRead};
 
 use meridian_proto::SqlType;
 
 use super::input::TextReader;
+use super::numbers::count_decimals;
 use super::options::EpochUnit;
-use super::record::{CellKind, RECORD_BYTES_MAX, TextRecord, malformed};
+use super::record::{CellKind, TextRecord, malformed};
 
 const FIRST_LINE: &str = r"#separator \x09";
 
 /// The header of a log. Logs that were joined repeat it.
-#[derive(Default)]
 pub(super) struct ZeekHeader {
     pub names: Vec<String>,
     types: Vec<ZeekType>,
@@ -39,20 +39,13 @@ pub(super) fn for_zeek_rows(
     skips_cut_line: bool,
     mut visit: impl FnMut(&TextRecord) -> bool,
 ) -> io::Result<ZeekHeader> {
-    let mut header = ZeekHeader::default();
+    let mut header = ZeekHeader::new();
     let mut record = TextRecord::default();
     let mut line = String::new();
-    loop {
-        line.clear();
-        record.clear();
-        record.line += 1;
-        if text.by_ref().take(RECORD_BYTES_MAX as u64).read_line(&mut line)? == 0 {
-            return Ok(header);
-        }
-
+    while record.begin_line(&mut text, &mut line)? {
         let is_cut = !line.ends_with('\n') && !line.starts_with("#close");
         if is_cut && skips_cut_line && text.fill_buf()?.is_empty() {
-            return Ok(header);
+            break;
         }
         if is_cut {
             return Err(malformed(record.line, "this line is incomplete: --skip-footer 1 leaves it out"));
@@ -64,13 +57,25 @@ pub(super) fn for_zeek_rows(
         } else if !content.is_empty() {
             header.split(content, &mut record)?;
             if !visit(&record) {
-                return Ok(header);
+                break;
             }
         }
     }
+    Ok(header)
 }
 
 impl ZeekHeader {
+    /// Has Zeek's defaults, for a log that lacks their lines.
+    fn new() -> Self {
+        Self {
+            names: Vec::new(),
+            types: Vec::new(),
+            set_separator: ",".to_owned(),
+            empty_field: "(empty)".to_owned(),
+            unset_field: "-".to_owned(),
+        }
+    }
+
     pub(super) fn sql_types(&self) -> Vec<Option<SqlType>> {
         let sql_type = |own: &ZeekType| {
             let brackets = if own.is_container { "[]" } else { "" };
@@ -134,8 +139,10 @@ impl ZeekHeader {
         }
 
         // Times like 0 are common, and the size of their numbers would show no unit.
+        // A count that is finer than nanoseconds stays one, so that the check for losses sees its digits.
+        let is_time = own.scalar == "timestamptz" && count_decimals(field.as_bytes()).is_none_or(|count| count <= 9);
         let mut time = Vec::new();
-        if own.scalar == "timestamptz" && EpochUnit::Seconds.write_time(field.as_bytes(), true, &mut time).is_some() {
+        if is_time && EpochUnit::Seconds.write_time(field.as_bytes(), true, &mut time).is_some() {
             return Cow::Owned(String::from_utf8_lossy(&time).into_owned());
         }
         unescape(field)

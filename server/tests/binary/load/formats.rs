@@ -220,6 +220,11 @@ async fn a_log_of_zeek_keeps_its_types() {
     assert_eq!(site.rows_of("dns", &format!("{log}{first}"), "--skip-footer 1").await.len(), 4);
     site.write("mixed", format!("{log}{}", top.replace("query", "host")));
     site.assert_fails("mixed", "a log with other fields begins here");
+
+    let bare = "#separator \\x09\n#fields\tts\tanswers\n#types\ttime\tset[string]\n";
+    assert_eq!(site.rows_of("bare", &format!("{bare}0\tab,-\n"), "").await, ["1970-01-01 00:00:00+00|{ab,NULL}"]);
+    site.write("fine", format!("{bare}1700000000.1234567891\t-\n"));
+    site.assert_fails("fine", "has digits beyond nanoseconds");
 }
 
 #[tokio::test]
