@@ -26,6 +26,7 @@ mod json;
 mod prometheus_dump;
 mod zeek_log;
 mod sections;
+mod unit_rows;
 mod layout;
 mod other_layouts;
 mod profile;

@@ -18,6 +18,7 @@ use super::prometheus_dump::{DUMP_COLUMNS, for_samples, is_dump};
 use super::record::{CellKind, CsvDialect, CsvSyntax, TextRecord, malformed};
 use super::row_batch::RowBatch;
 use super::sections::{SectionReader, is_annotated};
+use super::unit_rows::{count_toa5_units, describes_columns, find_header_above_units};
 use super::wide_tables::WideColumns;
 use super::zeek_log::{for_zeek_rows, is_zeek_log};
 
@@ -29,8 +30,6 @@ const TITLE_LINES_MAX: usize = 20;
 const REMARK_ROWS_MAX: usize = 50;
 /// Fewest rows of words that count as a table, with its header. Two sentences may well have one comma each.
 const TABLE_ROWS_MIN: usize = 3;
-/// The rows of TOA5 between its header and its data: the units, and the processing such as `Avg`.
-const TOA5_UNIT_ROWS: usize = 2;
 const SAMPLE_ROWS_MAX: usize = 1000;
 const SAMPLE_BYTES_MAX: usize = 4 << 20;
 
@@ -83,6 +82,15 @@ pub(super) struct TextSummary {
     pub header_count: usize,
     /// Whether COPY's CSV format gives the same cells for [`TextLayout::rows_text`].
     pub is_standard_csv: bool,
+}
+
+/// The first row of a table.
+struct TableTop<'a> {
+    row: &'a TextRecord,
+    /// Whether that row has the names.
+    has_header: bool,
+    /// Whether the next row describes the columns.
+    has_units: bool,
 }
 
 impl TextLayout {
@@ -169,8 +177,12 @@ impl TextLayout {
 
     /// The first line describes the logger, and the second is the header.
     fn detect_toa5(input: &InputFile, encoding: &'static Encoding, options: &LoadOptions) -> io::Result<Self> {
-        let options = LoadOptions { lines_before_header: Some(1), has_header: Some(true), ..options.clone() };
-        Ok(Self { unit_rows: TOA5_UNIT_ROWS, ..Self::detect_delimited(input, encoding, &options)? })
+        let below_logger = LoadOptions { lines_before_header: Some(1), has_header: Some(true), ..options.clone() };
+        let (_, (rows, _)) = pick_dialect(input, encoding, &below_logger)?;
+        match count_toa5_units(&rows) {
+            Some(unit_rows) => Ok(Self { unit_rows, ..Self::detect_delimited(input, encoding, &below_logger)? }),
+            None => Self::detect_delimited(input, encoding, options),
+        }
     }
 
     fn detect_delimited(input: &InputFile, encoding: &'static Encoding, options: &LoadOptions) -> io::Result<Self> {
@@ -186,7 +198,7 @@ impl TextLayout {
 
         // COPY writes no title.
         let may_have_title = options.lines_before_header.is_none() && !dialect.keeps_blank_rows;
-        let (top, has_header) = find_top(&rows, may_have_title, options)?;
+        let TableTop { row: top, has_header, has_units } = find_top(&rows, may_have_title, options)?;
         // Lines above a header are a title. Above the first row of data they may be the header, or damaged rows.
         if !has_header && may_have_title && top.line > 1 {
             let above = rows.iter().rfind(|row| row.line < top.line).filter(|row| !row.bytes.starts_with(b"#"));
@@ -208,7 +220,7 @@ impl TextLayout {
         Ok(Self {
             has_header,
             has_padded_header: has_header && top.cells.iter().any(|(_, kind)| *kind == CellKind::Trimmed),
-            unit_rows: usize::from(header_above.is_some()),
+            unit_rows: usize::from(has_units || header_above.is_some()),
             footer_rows: options.footer_rows,
             has_short_rows: options.allows(AllowedLoss::ShortRows),
             wide: if options.unpivots { Some(WideColumns::find(&names)?) } else { None },
@@ -569,23 +581,6 @@ fn has_copy_escapes(mut text: TextReader) -> io::Result<bool> {
     Ok(has_null)
 }
 
-/// The true header, if `top` has its units. Buoys write both as comments of one width, and only the units repeat.
-fn find_header_above_units<'a>(
-    top: &TextRecord,
-    rows: &'a [TextRecord],
-    options: &LoadOptions,
-) -> Option<&'a TextRecord> {
-    let above = rows.iter().find(|row| row.line + 1 == top.line)?;
-    let are_comments = above.bytes.starts_with(b"#") && top.bytes.starts_with(b"#");
-    let is_distinct = |row: &TextRecord| row.values().collect::<HashSet<_>>().len() == row.cells.len();
-    // A table of version 0.3.0 has the units for names.
-    let last = sql_name(&String::from_utf8_lossy(above.values().last()?));
-    let fits_table = options.table_columns.is_empty() || options.table_columns.iter().any(|(name, _)| *name == last);
-
-    let is_header = are_comments && above.cells.len() == top.cells.len() && is_distinct(above) && !is_distinct(top);
-    (is_header && fits_table).then_some(above)
-}
-
 /// Whether each row begins with a name of its own, for which the header has no field. R writes and quotes such names.
 fn has_row_names(header: &TextRecord, rows: &[TextRecord]) -> bool {
     let below: Vec<_> = rows.iter().filter(|row| row.line > header.line).collect();
@@ -654,12 +649,7 @@ fn usual_width(rows: &[TextRecord]) -> (usize, usize) {
     counts.max_by_key(|(count, width)| count * width).unwrap_or_default()
 }
 
-/// The first row of the table, and whether it has the names.
-fn find_top<'a>(
-    rows: &'a [TextRecord],
-    may_have_title: bool,
-    options: &LoadOptions,
-) -> io::Result<(&'a TextRecord, bool)> {
+fn find_top<'a>(rows: &'a [TextRecord], may_have_title: bool, options: &LoadOptions) -> io::Result<TableTop<'a>> {
     let width = usual_width(rows).1;
     let body: Vec<_> = rows.iter().filter(|row| row.cells.len() == width).collect();
     let is_typed_column = |index: &usize| {
@@ -738,19 +728,19 @@ fn find_top<'a>(
     // A dash is the unit of a plain number. It stands for a missing value if later rows lack all values too.
     let has_dashes =
         |row: &TextRecord| typed.iter().any(|index| row.cell(*index).0 == b"-") && below[1..].iter().all(has_data);
-    match below.first() {
-        Some(next)
-            if options.has_header.is_none() && !has_data(next) && (label_count(next) > 0 || has_dashes(next)) =>
-        {
-            let (lines, rows) = (next.line - 1, options.rows_after_header + 1);
-            let flags = format!("use --skip {lines} if it has the names, --skip-after-header {rows} if it has units");
-            Err(malformed(
-                next.line,
-                &format!("this looks like a second header: {flags}, or --header yes if it is data"),
-            ))
-        }
-        _ => Ok((top, has_header)),
+    let is_second_header = |next: &&TextRecord| {
+        options.has_header.is_none() && !has_data(next) && (label_count(next) > 0 || has_dashes(next))
+    };
+    let second = below.first().filter(is_second_header);
+    if let Some(next) = second
+        && !(has_header && options.rows_after_header == 0 && describes_columns(top, next))
+    {
+        let (lines, rows) = (next.line - 1, options.rows_after_header + 1);
+        let flags = format!("use --skip {lines} if it has the names, --skip-after-header {rows} if it has units");
+        let reason = format!("this looks like a second header: {flags}, or --header yes if it is data");
+        return Err(malformed(next.line, &reason));
     }
+    Ok(TableTop { row: top, has_header, has_units: second.is_some() })
 }
 
 /// Whether a row has a label and then many successive numbers, as the header of hours or years in a wide table does.

@@ -191,6 +191,28 @@ async fn toa5_has_its_names_in_the_second_of_four_lines() {
     let rows = site.rows_of("mast", &format!("{top}{first}\"2024-01-31 11:00:00\",1,\"NAN\"\r\n"), "").await;
     assert_eq!(rows, ["2024-01-31 10:00:00+00|0|1.5", "2024-01-31 11:00:00+00|1|NaN"]);
     assert_eq!(site.sql.one("SELECT column_name FROM timescaledb_information.dimensions").await, "timestamp");
+
+    // No row of data is taken for a line that was deleted.
+    for line_count in 2..4 {
+        let kept: String = top.split_inclusive('\n').take(line_count).collect();
+        assert_eq!(site.rows_of(&format!("edited{line_count}"), &(kept + &first.repeat(3)), "").await.len(), 3);
+    }
+    assert_eq!(site.rows_of("namesake", "TOA5,b\n1,2\n3,4\n", "").await, ["1|2", "3|4"]);
+}
+
+#[tokio::test]
+async fn the_units_of_erddap_and_the_formats_of_rdb_are_no_data() {
+    let site = LoadSite::start().await;
+    let rows = "2024-01-30,1.5\n2024-01-31,2.5\n";
+    let erddap = format!("time,depth\nUTC,m\n{rows}");
+    let rdb = format!("# Daily means\ndatetime,flow\n20d,14n\n{rows}").replace(',', "\t");
+    for (name, contents) in [("erddap", erddap), ("rdb", rdb)] {
+        assert_eq!(site.rows_of(name, &contents, "").await, ["2024-01-30|1.5", "2024-01-31|2.5"]);
+    }
+
+    site.write("other", format!("time,depth\nlater,deep\n{rows}"));
+    site.assert_fails("other", "a second header");
+    assert_eq!(site.rows_of("words", "time,place\nUTC,here\nCET,there\n", "").await, ["CET|there", "UTC|here"]);
 }
 
 #[tokio::test]
