@@ -4,7 +4,7 @@ use std::borrow::Cow;
 use std::io::Write;
 
 use arrow::temporal_conversions::timestamp_us_to_datetime;
-use chrono::TimeDelta;
+use chrono::{Month, TimeDelta, Weekday};
 use meridian_pgtypes::TimeZone;
 use meridian_pgtypes::date_style::DateOrder;
 
@@ -253,8 +253,23 @@ pub(super) fn has_clock(value: &[u8]) -> bool {
 }
 
 pub(super) fn has_zone(value: &[u8]) -> bool {
-    let mut clock = value.iter().skip_while(|byte| **byte != b':');
-    clock.any(|byte| b"+-".contains(byte) || (byte.is_ascii_alphabetic() && !b"AaPpMm".contains(byte)))
+    let is_of_zone = |byte: &u8| b"+-".contains(byte) || (byte.is_ascii_alphabetic() && !b"AaPpMm".contains(byte));
+    from_clock(value).split(|byte| *byte == b' ').any(|word| word.iter().any(is_of_zone) && !is_of_date(word))
+}
+
+/// The end of a time, from within its clock on. The clock of `20240131T100000Z` has no colon.
+fn from_clock(value: &[u8]) -> &[u8] {
+    let date_length = value.iter().take_while(|byte| matches!(byte, b'0'..=b'9' | b'-' | b'/' | b'.')).count();
+    match &value[date_length..] {
+        [b'T' | b' ', clock @ ..] if date_length >= 8 && clock.first().is_some_and(u8::is_ascii_digit) => clock,
+        _ => &value[value.iter().position(|byte| *byte == b':').unwrap_or(value.len())..],
+    }
+}
+
+/// Whether the letters of a word name a month or a day of the week, as they may after a clock.
+fn is_of_date(word: &[u8]) -> bool {
+    let mut names = word.split(|byte| !byte.is_ascii_alphabetic()).filter(|name| !name.is_empty());
+    names.next().is_some_and(|name| parse::<Month>(name).is_some() || parse::<Weekday>(name).is_some())
 }
 
 /// Spells an offset of whole minutes, such as `-04:00`.

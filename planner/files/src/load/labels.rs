@@ -57,18 +57,23 @@ pub(super) fn is_id_label(label: &str) -> bool {
 
 /// The zone in a label such as `TimeUTC`, `Date Time, GMT-04:00` or `Time (+02:00)`.
 pub(super) fn zone_of(label: &str) -> Option<LabelZone> {
-    let lower = label.to_lowercase().replace('−', "-");
+    let lower = label.to_lowercase().replace(['−', '–'], "-");
     for (at, sign) in lower.match_indices(['+', '-']) {
         let before = lower[..at].trim_end();
         let rest = lower[at + 1..].trim_start();
         let after = rest.trim_start_matches(|letter: char| letter.is_ascii_digit() || ":.,".contains(letter));
         let size = rest[..rest.len() - after.len()].trim_end_matches([':', '.', ',']);
-        let follows_name = before.ends_with("utc") || before.ends_with("gmt");
-        let is_bracketed = before.ends_with(['(', '[']) && after.starts_with([')', ']']) && size.contains(':');
+        let name = before.trim_end_matches([' ', '_', '(', '[']);
+        let follows_name = name.ends_with("utc") || name.ends_with("gmt");
+        let has_minutes = size.contains(':') || size.len() == "0200".len();
+        let is_bracketed = before.ends_with(['(', '[']) && after.starts_with([')', ']']) && has_minutes;
         if size.is_empty() || !(follows_name || is_bracketed) {
             continue;
         }
 
+        if amends_offset(after) {
+            return Some(LabelZone::Unclear);
+        }
         let Some(east_s) = parse_zone(&format!("{sign}{size}")).and_then(|zone| zone.fixed_offset_s()) else {
             return Some(LabelZone::Unclear);
         };
@@ -78,11 +83,21 @@ pub(super) fn zone_of(label: &str) -> Option<LabelZone> {
     names_utc(label).then_some(LabelZone::Offset(0))
 }
 
+/// Whether the text after an offset may have its minutes, as in `UTC+5h30`, or the offset of summer.
+fn amends_offset(after: &str) -> bool {
+    let next = after.trim_start_matches(['h', '_', ' ']);
+    let has_minutes = ["30", "45", "½"].into_iter().any(|minutes| next.starts_with(minutes));
+    has_minutes || has_offset(after) || words_of(after).iter().any(|word| word == "dst")
+}
+
+fn has_offset(text: &str) -> bool {
+    text.as_bytes().windows(2).any(|pair| matches!(pair, [b'+' | b'-', b'0'..=b'9']))
+}
+
 /// Whether a label says that its times are in UTC, as `TimeUTC` does, and `Time (GMT+2)` does not.
 fn names_utc(label: &str) -> bool {
     let is_utc = |word: &String| word.starts_with("utc") || word.ends_with("utc") || word.starts_with("gmt");
-    let has_offset = label.as_bytes().windows(2).any(|pair| matches!(pair, [b'+' | b'-', b'0'..=b'9']));
-    words_of(label).iter().any(is_utc) && !has_offset
+    words_of(label).iter().any(is_utc) && !has_offset(label)
 }
 
 /// The unit at the end of a label such as `time_ms`.

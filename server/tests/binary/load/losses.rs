@@ -18,6 +18,7 @@ async fn a_value_that_its_column_would_change_stops_the_load() {
         ("timestamp(0)", "2024-01-01 10:00:00.0", "2024-01-01 10:00:00.7", "rounding", "2024-01-01 10:00:01"),
         ("timestamptz", "1700000000000001000", "1700000000000001900", "rounding", "2023-11-14 22:13:20.000002+00"),
         ("timestamp", "2024-01-01T10:00:00Z", "2024-01-01T10:00:00+02", "dropped-zones", "2024-01-01 10:00:00"),
+        ("timestamp", "20240101T100000Z", "20240101T100000+0200", "dropped-zones", "2024-01-01 10:00:00"),
         ("timestamptz", "2024-01-01 07:00", "2024-01-01 08:00-09:00", "offsets", "2024-01-01 17:00:00+00"),
     ];
     for (index, (sql_type, kept, changed, loss, stored)) in cases.into_iter().enumerate() {

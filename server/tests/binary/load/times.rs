@@ -93,7 +93,12 @@ async fn an_offset_in_a_label_is_the_zone_of_its_times() {
         ("time [+02:00]\n2024-01-31 10:00\n", "", "08:00:00+00"),
         ("time Etc/GMT+5\n2024-01-31 10:00\n", "", "15:00:00+00"),
         ("Date,\"Time, GMT-0400\"\n2024-01-31,10:00:00\n", "", "14:00:00+00"),
+        ("time (+0200)\n2024-01-31 10:00\n", "", "08:00:00+00"),
+        ("time_utc_-5\n2024-01-31 10:00\n", "", "15:00:00+00"),
+        ("time (UTC–5)\n2024-01-31 10:00\n", "", "15:00:00+00"),
+        ("n,time (UTC-4)\n1,10:00 Jan 31 2024\n", "", "14:00:00+00"),
         // A value's own zone wins, and so does a flag that no other column needs.
+        ("time (UTC+1)\n20240131T100000Z\n", "", "10:00:00+00"),
         ("time (UTC+1)\n2024-01-31 10:00Z\n", "", "10:00:00+00"),
         ("time (UTC+1)\n1706695200\n", "", "10:00:00+00"),
         ("time (UTC+1)\n2024-01-31 10:00\n", "--timezone +00:00", "10:00:00+00"),
@@ -110,8 +115,10 @@ async fn an_offset_in_a_label_is_the_zone_of_its_times() {
     site.load("typed --type utc+1=timestamptz");
     assert_eq!(site.sql.one("TABLE typed").await, "2024-01-31 09:00:00+00");
 
-    site.write("unclear", "time (UTC+5.3)\n2024-01-31 10:00\n");
-    site.assert_fails("unclear", "name it with --timezone");
+    for zone in ["UTC+5.3", "UTC+5h30", "utc+05_45", "UTC+1/UTC+2", "GMT+1 with DST"] {
+        site.write("unclear", format!("time ({zone})\n2024-01-31 10:00\n"));
+        site.assert_fails("unclear", "name it with --timezone");
+    }
     site.write("computed", "time (UTC-4)\n240131h10\n");
     site.assert_fails("computed --time-expression to_timestamp(time_utc_4,'YYMMDDhHH24')", "--timezone -04:00");
 }
