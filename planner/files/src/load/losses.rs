@@ -94,7 +94,7 @@ fn find_nanos_limit(column: &FileColumn, conversion: &ColumnConversion) -> Optio
     if conversion.target.is_instant() && profile.has_spelling(ValueSpelling::BeyondNanoseconds) {
         return Some(TypeLimit::Fraction(NANOS_DECIMALS));
     }
-    let has_fine_fractions = profile.marks.first.is_some() && may_have_nanos(column, conversion);
+    let has_fine_fractions = profile.has_fractions() && may_have_nanos(column, conversion);
     if has_fine_fractions { conversion.epoch.map(TypeLimit::Count) } else { None }
 }
 

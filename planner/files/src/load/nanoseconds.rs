@@ -74,7 +74,7 @@ pub(super) fn may_have_nanos(column: &FileColumn, conversion: &ColumnConversion)
     match conversion.epoch {
         _ if conversion.is_verbatim => profile.has_spelling(ValueSpelling::StoredNanoseconds),
         None | Some(EpochUnit::Seconds) => profile.has_spelling(ValueSpelling::Nanoseconds),
-        Some(EpochUnit::Milliseconds | EpochUnit::Microseconds) => profile.marks.first.is_some(),
+        Some(EpochUnit::Milliseconds | EpochUnit::Microseconds) => profile.has_fractions(),
         Some(EpochUnit::Nanoseconds) => true,
         Some(EpochUnit::SpreadsheetDays) => false,
     }

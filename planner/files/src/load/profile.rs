@@ -52,7 +52,7 @@ pub(super) enum ValueSpelling {
     Clock,
     Zone,
     NoZone,
-    /// More than six decimals.
+    /// More than six decimals, or an exponent that may make them.
     Nanoseconds,
     /// A date with more than nine decimals.
     BeyondNanoseconds,
@@ -206,6 +206,11 @@ impl ColumnProfile {
             && !self.has_spelling(ValueSpelling::OtherText)
     }
 
+    /// Whether some number may have a fraction.
+    pub(super) fn has_fractions(&self) -> bool {
+        self.marks.first.is_some() || self.has_spelling(ValueSpelling::Nanoseconds)
+    }
+
     /// The first number, whether or not it is a string.
     pub(super) fn first_number(&self) -> Option<&ExampleValue> {
         let is_number = |class: ValueClass| matches!(class, ValueClass::Number | ValueClass::QuotedNumber);
@@ -337,7 +342,8 @@ impl ColumnProfile {
         if has_plus || matches!(rest, [b'e' | b'E', b'0'..=b'9', ..]) {
             self.first_possible_code.get_or_insert_with(|| ExampleValue { line, value: show_value(value) });
         }
-        self.add_spelling(ValueSpelling::Nanoseconds, rest.len() > ".123456".len());
+        let has_negative_power = rest.windows(2).any(|pair| pair.eq_ignore_ascii_case(b"e-"));
+        self.add_spelling(ValueSpelling::Nanoseconds, has_negative_power || rest.len() > ".123456".len());
         match rest {
             [b',', ..] => self.add_spelling(ValueSpelling::GroupedByComma, true),
             [b'.', ..] => self.add_spelling(ValueSpelling::GroupedByPoint, kinds[1].is_some()),
