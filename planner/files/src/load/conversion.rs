@@ -12,8 +12,8 @@ use meridian_proto::time::US_PER_DAY;
 
 use super::clock_changes::EarlierRows;
 use super::dates::{
-    DateShape, find_short_year, has_clock, has_unordered_date, has_zone, is_compact, is_period, respelled,
-    spell_offset, with_shared_zone, write_compact, write_reordered,
+    DateShape, UNCLEAR_YEARS, find_short_year, has_clock, has_unordered_date, has_zone, is_compact, is_period,
+    respelled, spell_offset, with_shared_zone, write_compact, write_reordered,
 };
 use super::file::is_instant;
 use super::numbers::{count_decimals, parse, split_digits, write_number};
@@ -164,7 +164,7 @@ impl ColumnConversion {
                 let century = first / 100 + u16::from(digits < first % 100);
                 Ok(Cow::Owned([&value[..at], century.to_string().as_bytes(), &value[at..]].concat()))
             }
-            None if (40..70).contains(&digits) => Err(format!(
+            None if UNCLEAR_YEARS.contains(&digits) => Err(format!(
                 "{} may lie in 19{digits} or 20{digits}: use --first-year, such as 1940 or 1970",
                 show_value(value)
             )),

@@ -31,6 +31,8 @@ const MONTHS: [&str; 12] = [
 const DATE_BYTES_MAX: usize = 96;
 /// Days since 1899-12-30 that may be a spreadsheet's dates: from 1970 to 2064.
 pub(super) const LIKELY_SPREADSHEET_DAYS: std::ops::Range<i64> = 25_569..60_000;
+/// The years of two digits that are as likely to lie in one century as in the other.
+pub(super) const UNCLEAR_YEARS: std::ops::Range<u16> = 40..70;
 /// Seconds since 1970 that count as times when nobody says so: from 1990 to 2100.
 const LIKELY_SECONDS: std::ops::Range<f64> = 631e6..4102e6;
 

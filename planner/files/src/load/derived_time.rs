@@ -6,14 +6,14 @@ use meridian_planner_base::error::SqlError;
 use meridian_proto::SqlType;
 use meridian_proto::time::{US_PER_DAY, US_PER_SECOND};
 
-use super::labels::words_of;
+use super::labels::{hints_at_time, is_id_label, words_of};
 use super::options::{EpochUnit, LoadOptions, bad_file};
-use super::profile::{ValueClass, widen};
+use super::profile::{ColumnProfile, ValueClass, ValueSpelling, widen};
 use super::rows::FileCopy;
 use super::target::TargetColumn;
 use super::time_parts::{DerivedTime, TimePart, TimeParts, parse_span_us};
 use super::time_recipe::TimeRecipe;
-use super::time_text::{parse_clock_us, parse_period_us, parse_whole};
+use super::time_text::{YEARS, parse_clock_us, parse_period_us, parse_whole};
 use super::wide_tables::LabelKind;
 
 const YEAR: &[&str] = &["year", "yr", "yyyy", "yy", "jahr", "año", "ano", "anno", "année", "annee"];
@@ -29,33 +29,39 @@ const CLOCK: &[&str] = &["time", "clock", "timeofday", "hhmm", "hhmmss", "hrmn",
 /// Loggers also name a clock after its zone.
 const ZONES: &[&str] = &["utc", "gmt", "lst", "est", "cst", "mst", "pst", "cet"];
 const PERIOD: &[&str] = &["date", "time", "period", "timeperiod", "month", "yearmonth", "yyyymm", "quarter", "week"];
+/// Words before `year` that make it a unit, as in `hours_per_year`, or a year that does not begin in January.
+const OTHER_YEARS: &[&str] = &["per", "of", "academic", "financial", "fiscal", "school", "water"];
 
 /// A column as a possible part of a time.
+#[derive(Clone)]
 struct PartColumn<'a> {
     name: &'a str,
     /// The label without case, separators and units.
     stem: String,
     lacks_label: bool,
+    /// Whether `--type` says what its values are.
+    has_given_type: bool,
     sql_type: &'a SqlType,
+    profile: &'a ColumnProfile,
     /// Its first value, if it is a text or a time of day.
     example: &'a str,
 }
 
 /// The possible recipes for the time of a file, the finest first. A column of dates alone needs none.
 pub(super) fn suggest_recipes(copy: &FileCopy, options: &LoadOptions) -> Vec<TimeRecipe> {
-    let columns = part_columns(copy);
+    let columns = part_columns(copy, options);
     let day = find_label_time(copy)
         .map(|label| vec![label])
         .or_else(|| find_packed_date(copy, &columns, options))
-        .or_else(|| find_day(&columns, options));
-    let Some(day) = day else { return find_epoch(copy).into_iter().collect() };
+        .or_else(|| find_finest_day(&columns, options))
+        .or_else(|| find_epoch(&columns))
+        .or_else(|| find_prefixed_day(&columns, options))
+        .or_else(|| find_qualified_period(&columns));
+    let Some(day) = day else { return Vec::new() };
     let last = day[day.len() - 1].0;
 
     let mut recipes = Vec::new();
-    if matches!(
-        last,
-        TimePart::Date | TimePart::Day | TimePart::DayOfYear | TimePart::MonthDayYear | TimePart::DayMonthYear
-    ) {
+    if last.is_day() {
         let clocks = find_clocks(&columns, &day);
         recipes.extend(clocks.into_iter().map(|clock| [day.clone(), clock].concat()));
     }
@@ -108,7 +114,7 @@ pub(super) fn try_recipe(
     Ok(DerivedTime { target: target.clone(), parts, range_us, earlier_rows: Vec::new() })
 }
 
-fn part_columns(copy: &FileCopy) -> Vec<PartColumn<'_>> {
+fn part_columns<'a>(copy: &'a FileCopy, options: &LoadOptions) -> Vec<PartColumn<'a>> {
     let mut columns = Vec::new();
     for (column, conversion) in copy.file.columns.iter().zip(&copy.conversions) {
         let TargetColumn { name, sql_type, .. } = &conversion.target;
@@ -118,18 +124,86 @@ fn part_columns(copy: &FileCopy) -> Vec<PartColumn<'_>> {
             column.profile.classes.iter().find(|(class, ..)| matches!(class, ValueClass::Text | ValueClass::Time));
         let example = first.map_or("", |(.., first)| first.value.trim_matches('"'));
         if !column.has_nulls {
-            columns.push(PartColumn { name, stem, lacks_label: column.label.is_empty(), sql_type, example });
+            columns.push(PartColumn {
+                name,
+                stem,
+                lacks_label: column.label.is_empty(),
+                has_given_type: column.given_type(options).is_some(),
+                sql_type,
+                profile: &column.profile,
+                example,
+            });
         }
     }
     columns
 }
 
-/// Exchanges and loggers write no header, and begin each row with a count since 1970. It might be an id, so it stays.
-fn find_epoch(copy: &FileCopy) -> Option<TimeRecipe> {
-    let column = copy.file.columns.first()?;
-    let (min, max) = column.profile.number_range?;
-    let is_epoch = column.name == "column1" && EpochUnit::of_range(min as f64, max as f64).is_some();
-    is_epoch.then(|| vec![(TimePart::Epoch, copy.conversions[0].target.name.clone())])
+/// A count since 1970 in a column like `starttime`, or in the first of a file without a header, as exchanges and
+/// loggers write it. It might be an id, so it stays.
+fn find_epoch(columns: &[PartColumn]) -> Option<TimeRecipe> {
+    let unit_of = |column: &PartColumn| {
+        let (min, max) = column.profile.number_range?;
+        EpochUnit::of_range(min as f64, max as f64)
+    };
+    let is_hinted = |column: &&PartColumn| hints_at_time(&column.stem) && !column.has_given_type;
+    // The ids of an exchange's trades look like seconds, and a later column has their milliseconds.
+    let has_finer = columns.iter().filter_map(unit_of).any(|unit| unit != EpochUnit::Seconds);
+    let is_first = |column: &&PartColumn| {
+        let may_be_id = has_finer && unit_of(column) == Some(EpochUnit::Seconds) && !column.profile.has_fractions();
+        column.name == "column1" && !may_be_id
+    };
+
+    let counts = || columns.iter().filter(|column| unit_of(column).is_some());
+    let column = counts().find(is_hinted).or(counts().find(is_first))?;
+    Some(vec![(TimePart::Epoch, column.name.to_owned())])
+}
+
+/// Digits like `20240131` in every row are a date under any label, and finer than a year or a month beside them.
+fn find_finest_day(columns: &[PartColumn], options: &LoadOptions) -> Option<TimeRecipe> {
+    let named = find_day(columns, options);
+    if named.iter().flatten().any(|(part, _)| part.is_day() || *part == TimePart::Span) {
+        return named;
+    }
+
+    let is_compact = |column: &&PartColumn| {
+        let PartColumn { name, profile, has_given_type, .. } = column;
+        let has_only_dates = profile.classes.len() == 1 && !profile.has_spelling(ValueSpelling::NotCompact);
+        has_only_dates && profile.number_range.is_some() && !has_given_type && !is_id_label(name)
+    };
+    let Some(column) = columns.iter().find(is_compact) else { return named };
+    let has_clock = column.profile.number_range.is_some_and(|(_, max)| max >= 100_000_000);
+    Some(vec![(if has_clock { TimePart::CompactTime } else { TimePart::CompactDate }, column.name.to_owned())])
+}
+
+/// The parts whose labels begin alike, such as `obs_year` and `obs_month`, if the file has only one such year.
+fn find_prefixed_day(columns: &[PartColumn], options: &LoadOptions) -> Option<TimeRecipe> {
+    let has_years = |column: &&PartColumn| {
+        column.profile.number_range.is_some_and(|(min, max)| YEARS.contains(&min) && YEARS.contains(&max))
+    };
+    let prefixes: Vec<_> =
+        columns.iter().filter(has_years).filter_map(|column| column.stem.strip_suffix("year")).collect();
+    let [prefix] = prefixes[..] else { return None };
+    if OTHER_YEARS.iter().any(|word| prefix.ends_with(word)) {
+        return None;
+    }
+
+    let mut parts = Vec::new();
+    for column in columns {
+        if let Some(stem) = column.stem.strip_prefix(prefix) {
+            parts.push(PartColumn { stem: stem.to_owned(), ..column.clone() });
+        }
+    }
+    find_day(&parts, options)
+}
+
+/// Periods below a label with further words, such as `REF_DATE`.
+fn find_qualified_period(columns: &[PartColumn]) -> Option<TimeRecipe> {
+    let is_period = |column: &&PartColumn| {
+        let is_named = words_of(column.name).iter().any(|word| [PERIOD, MONTH].concat().contains(&word.as_str()));
+        is_named && parse_period_us(column.example).is_some()
+    };
+    let column = columns.iter().find(is_period)?;
+    Some(vec![(TimePart::Period, column.name.to_owned())])
 }
 
 /// A column `date` with digits that end in the year, if `--datestyle` or its values leave one order of day and month.
@@ -165,6 +239,11 @@ fn find_day(columns: &[PartColumn], options: &LoadOptions) -> Option<TimeRecipe>
     let has_year = add_part(&mut parts, TimePart::Year, YEAR, columns);
     let has_month = has_year && add_part(&mut parts, TimePart::Month, MONTH, columns);
     let has_day = has_month && add_part(&mut parts, TimePart::Day, DAY, columns);
+    // Without a month, two digits are as likely an age.
+    let is_short = |column: &PartColumn| column.profile.number_range.is_some_and(|(_, max)| max < 100);
+    if has_month && columns.iter().any(|column| column.name == parts[0].1 && is_short(column)) {
+        parts[0].0 = TimePart::ShortYear;
+    }
     if has_year && !has_day {
         let mut by_ordinal = parts[..1].to_vec();
         if add_part(&mut by_ordinal, TimePart::DayOfYear, DAY_OF_YEAR, columns) {
@@ -192,7 +271,8 @@ fn find_day(columns: &[PartColumn], options: &LoadOptions) -> Option<TimeRecipe>
         // Numbers like 2016 and 195803, and the values of Parquet, have no example.
         _ => {
             let may_be_number = |column: &&PartColumn| {
-                column.example.is_empty() && !["quarter", "week"].contains(&column.stem.as_str())
+                let is_small = column.profile.number_range.is_some_and(|(min, _)| min < YEARS.start);
+                column.example.is_empty() && !is_small && !["quarter", "week"].contains(&column.stem.as_str())
             };
             let period = columns.iter().filter(is_named).find(may_be_number)?;
             // Beside a clock, 190105 is a day in 2019 rather than a month in 1901.
@@ -243,7 +323,12 @@ fn find_clocks(columns: &[PartColumn], day: &TimeRecipe) -> Vec<TimeRecipe> {
         }
         readings.push(parts.split_off(day.len()));
     }
-    if let Some(column) = columns.iter().filter(is_free).find(is_named) {
+    // Without a header, a midnight of zeros shows that the digits after a date are its clock.
+    let has_midnight = |column: &&PartColumn| {
+        let PartColumn { profile, lacks_label, .. } = column;
+        *lacks_label && profile.has(ValueClass::Code) && profile.number_range.is_some_and(|(min, _)| min == 0)
+    };
+    if let Some(column) = columns.iter().filter(is_free).find(is_named).or(next.filter(has_midnight)) {
         for part in [TimePart::HourMinute, TimePart::HourMinuteSecond, TimePart::Clock] {
             readings.push(vec![(part, column.name.to_owned())]);
         }

@@ -48,6 +48,14 @@ pub(super) fn is_time_label(label: &str) -> bool {
         || matches!(&words[..], [_, .., last] if last == "at")
 }
 
+/// Whether a label like `starttime` or `created_utc` hints at points in time, without a word of [`is_time_label`].
+pub(super) fn hints_at_time(label: &str) -> bool {
+    let stem = words_of(label).concat();
+    let has_hint = ["time", "stamp", "date", "utc"].into_iter().any(|end| stem.ends_with(end))
+        || ["timestamp", "unix", "epoch"].into_iter().any(|start| stem.starts_with(start));
+    has_hint && !DURATION_WORDS.into_iter().chain(["uptime", "lifetime"]).any(|word| stem.contains(word))
+}
+
 /// Whether the numbers of a column name things, as in `InvoiceNo`, and measure nothing.
 pub(super) fn is_id_label(label: &str) -> bool {
     let words = words_of(label);

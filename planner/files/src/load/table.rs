@@ -258,6 +258,9 @@ impl TablePlan {
             _ if has_clock(recipe) => format!(", in {}", options.format.time_zone.name()),
             _ => String::new(),
         };
+        if recipe[0].0 == TimePart::ShortYear && options.first_year.is_none() {
+            self.notes.insert(format!("{}: years of two digits begin with 1970 (--first-year)", names[0]));
+        }
         self.notes.insert(format!("{}: added from {}{zone} (--time, --plain)", target.name, names.join(", ")));
         Ok(())
     }

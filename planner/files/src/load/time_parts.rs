@@ -7,7 +7,7 @@ use meridian_proto::time::US_PER_DAY;
 
 use super::clock_changes::EarlierRows;
 use super::conversion::{ColumnConversion, parse_local_us};
-use super::dates::has_zone;
+use super::dates::{UNCLEAR_YEARS, has_zone, is_compact, write_compact};
 use super::options::{EpochUnit, LoadOptions, show_value};
 use super::record::TextRecord;
 use super::target::TargetColumn;
@@ -37,6 +37,8 @@ pub(super) enum TimePart {
     /// `2016`, `1958-03`, `Mar 1958`, `2016-Q1` or `2016-W05`.
     Period,
     Year,
+    /// `98` or `05`.
+    ShortYear,
     /// `2` or `Q2`.
     Quarter,
     Month,
@@ -48,10 +50,14 @@ pub(super) enum TimePart {
     MonthDayYear,
     /// `31012024`.
     DayMonthYear,
+    /// `20240131`, in a column whose name does not say so.
+    CompactDate,
     /// Two times with a slash between them, of which the first counts.
     Span,
     /// Seconds to nanoseconds since 1970, in a column whose name does not say so.
     Epoch,
+    /// `2024013110` to `20240131103015`, in such a column.
+    CompactTime,
     /// `0:30`, `9:30:15 PM` or `18:01:47,978`.
     Clock,
     /// `930` or `0930`.
@@ -110,6 +116,11 @@ impl TimeParts {
 }
 
 impl TimePart {
+    /// Whether the part completes a day, to which a clock can be added.
+    pub(super) fn is_day(self) -> bool {
+        self == Self::Date || (Self::Day..Self::Span).contains(&self)
+    }
+
     /// `time_us` is the start of the period that the larger parts name.
     fn add_to(self, time_us: i64, text: &str, options: &LoadOptions) -> Option<i64> {
         let date = || chrono::DateTime::from_timestamp_micros(time_us).map(|time| time.date_naive());
@@ -119,6 +130,9 @@ impl TimePart {
             Self::Span => return parse_span_us(text, options),
             Self::Epoch => return parse_epoch_us(text),
             Self::Year => return NaiveDate::from_ymd_opt(parse_year(text)?, 1, 1).map(midnight_us),
+            Self::ShortYear => return NaiveDate::from_ymd_opt(parse_short_year(text, options)?, 1, 1).map(midnight_us),
+            Self::CompactDate if text.len() > "20240131".len() => return None,
+            Self::CompactDate | Self::CompactTime => return parse_compact_us(text.as_bytes(), options),
             Self::Quarter => {
                 let month = first_month_of(text.strip_prefix('Q').unwrap_or(text))?;
                 return date()?.with_month(month).map(midnight_us);
@@ -166,4 +180,24 @@ fn parse_epoch_us(text: &str) -> Option<i64> {
     let count: f64 = text.parse().ok()?;
     let ns = EpochUnit::of_range(count, count)?.count_ns(text.as_bytes())?;
     i64::try_from(ns / 1000).ok()
+}
+
+fn parse_compact_us(digits: &[u8], options: &LoadOptions) -> Option<i64> {
+    if !is_compact(digits) {
+        return None;
+    }
+    let mut time = Vec::new();
+    write_compact(digits, &mut time);
+    parse_local_us(&time, options)
+}
+
+/// Two digits have the same century as they have within a date. A single one is likelier the year of a simulation.
+fn parse_short_year(text: &str, options: &LoadOptions) -> Option<i32> {
+    let digits: u16 = text.parse().ok()?;
+    if text.len() != 2 || options.first_year.is_none() && UNCLEAR_YEARS.contains(&digits) {
+        return None;
+    }
+    let first = options.first_year.unwrap_or(1970);
+    let century = first / 100 + u16::from(digits < first % 100);
+    Some(i32::from(century) * 100 + i32::from(digits))
 }

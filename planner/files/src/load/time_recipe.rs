@@ -10,10 +10,11 @@ pub(super) type TimeRecipe = Vec<(TimePart, String)>;
 
 const COMMENT_START: &str = "meridian load computes this from ";
 /// Tables keep these names, in the order of the parts.
-const PART_NAMES: [(TimePart, &str); 18] = [
+const PART_NAMES: [(TimePart, &str); 21] = [
     (TimePart::Date, "date"),
     (TimePart::Period, "period"),
     (TimePart::Year, "year"),
+    (TimePart::ShortYear, "YY"),
     (TimePart::Quarter, "quarter"),
     (TimePart::Month, "month"),
     (TimePart::Week, "ISO week"),
@@ -21,8 +22,10 @@ const PART_NAMES: [(TimePart, &str); 18] = [
     (TimePart::DayOfYear, "day of year"),
     (TimePart::MonthDayYear, "MMDDYYYY"),
     (TimePart::DayMonthYear, "DDMMYYYY"),
+    (TimePart::CompactDate, "YYYYMMDD"),
     (TimePart::Span, "span"),
     (TimePart::Epoch, "epoch"),
+    (TimePart::CompactTime, "YYYYMMDDHH"),
     (TimePart::Clock, "clock"),
     (TimePart::HourMinute, "HHMM"),
     (TimePart::HourMinuteSecond, "HHMMSS"),

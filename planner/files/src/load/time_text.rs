@@ -8,12 +8,13 @@ use meridian_proto::time::US_PER_SECOND;
 /// The numbers that count as years.
 pub(super) const YEARS: Range<i64> = 1000..2300;
 
-/// The start of a period such as `2016`, `1958-03`, `Mar 1958`, `2016-Q1` or `2016-W05`.
+/// The start of a period such as `2016`, `1958-03`, `Mar 1958`, `03/1958`, `2016-Q1`, `Q1 2016` or `2016-W05`.
 pub(super) fn parse_period_us(text: &str) -> Option<i64> {
-    if let Some((name, year)) = text.split_once([' ', '-'])
-        && let Ok(month) = name.parse::<Month>()
+    if let Some((part, year)) = text.split_once([' ', '-', '/'])
+        && parse_year(part).is_none()
     {
-        return NaiveDate::from_ymd_opt(parse_year(year)?, month.number_from_month(), 1).map(midnight_us);
+        let month = part.strip_prefix('Q').map_or_else(|| parse_month(part), first_month_of)?;
+        return NaiveDate::from_ymd_opt(parse_year(year)?, month, 1).map(midnight_us);
     }
 
     let (year, rest) = text.split_at_checked(4)?;

@@ -36,6 +36,18 @@ async fn a_time_in_parts_or_in_a_rare_spelling_partitions_the_table() {
         ("time,v\n2005-06-03-15.42.50.675872,1\n", "2005-06-03 15:42:50.675872+00|1"),
         ("time,v\n10/Oct/2000:13:55:36 -0700,1\n", "2000-10-10 20:55:36+00|1"),
         ("1700000000123,1\n", "1700000000123|1|2023-11-14 22:13:20.123+00"),
+        ("user,created_utc\n7,1700000000\n", "7|1700000000|2023-11-14 22:13:20+00"),
+        ("STN,YYYYMMDD,HH\n260,20240131,7\n", "260|20240131|7|2024-01-31 07:00:00+00"),
+        ("year,fecha\n2024,20240131\n", "2024|20240131|2024-01-31"),
+        ("site,AAAAMMJJHH\n1,2024013107\n", "1|2024013107|2024-01-31 07:00:00+00"),
+        ("53131,20240131,1013\n", "53131|20240131|1013|2024-01-31"),
+        ("iyear,v\n2014,1\n", "2014|1|2014-01-01"),
+        ("obs_year,month,obs_month\n2014,1,3\n", "2014|1|3|2014-03-01"),
+        ("Month,Year\n3,14\n", "3|14|2014-03-01"),
+        ("YY,MM,DD,hh\n98,01,31,07\n", "98|01|31|07|1998-01-31 07:00:00+00"),
+        ("REF_DATE,v\n1958-03,1\n", "1958-03|1|1958-03-01"),
+        ("Month,v\n03/1958,1\n", "03/1958|1|1958-03-01"),
+        ("Quarter,v\nQ2 2016,1\n", "Q2 2016|1|2016-04-01"),
         ("time,run_time,wait_time_ns\n2024-01-31,30000,812000000\n", "2024-01-31|30000|812000000"),
     ];
     for (index, (contents, row)) in cases.into_iter().enumerate() {
@@ -132,6 +144,31 @@ async fn digits_are_no_local_time_and_no_month_by_mistake() {
     assert_eq!(site.rows_of("fiscal", "year,v\n2001/02,1\n", "").await, ["2001/02|1"]);
     assert_eq!(site.rows_of("either", "date\n01022024\n", "").await, ["01022024"]);
     assert_eq!(site.rows_of("told", "date\n01022024\n", "--datestyle dmy").await, ["01022024|2024-02-01"]);
+
+    let rows = site.rows_of("midnight", "7,20240131,0000\n7,20240131,0905\n", "").await;
+    assert_eq!(rows, ["7|20240131|0000|2024-01-31 00:00:00+00", "7|20240131|0905|2024-01-31 09:05:00+00"]);
+    assert_eq!(site.rows_of("sixties", "year,month\n65,1\n", "--first-year 1900").await, ["65|1|1965-01-01"]);
+}
+
+#[tokio::test]
+async fn numbers_with_another_reading_give_no_time() {
+    let site = LoadSite::start().await;
+    let files = [
+        "3344556677,1.5,1700000000000\n",
+        "order_id,v\n20240131,1\n",
+        "uptime,v\n1700000000,1\n",
+        "hours_per_year,v\n2080,1\n",
+        "fiscal_year,fiscal_quarter\n2016,1\n",
+        "first_year,last_year\n2014,2016\n",
+        "year,month\n65,1\n",
+        "year,month\n1,1\n",
+        "year,v\n14,1\n",
+    ];
+    for (index, contents) in files.into_iter().enumerate() {
+        let row = contents.lines().last().unwrap().replace(',', "|");
+        assert_eq!(site.rows_of(&format!("f{index}"), contents, "").await, [row]);
+    }
+    assert_eq!(site.sql.one("SELECT count(*) FROM timescaledb_information.hypertables").await, "0");
 }
 
 #[tokio::test]
