@@ -47,6 +47,7 @@ mod standard_usage;
 
 mod call;
 mod privileges;
+mod descriptions;
 mod tool_functions;
 mod functions;
 

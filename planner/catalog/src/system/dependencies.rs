@@ -76,7 +76,7 @@ fn rule(view: u32, sources: &ViewSources) -> NamedRow {
 fn policy_rule(rule: &PolicyDumpRule) -> NamedRow {
     vec![
         ("oid", rule.oid.into()),
-        ("rulename", rule.job.as_ref().map_or("integer_now", |job| job.procedure.as_str()).into()),
+        ("rulename", rule.name().into()),
         ("ev_class", rule.table.id.0.into()),
         ("ev_type", "3".into()),
         ("ev_enabled", "O".into()),

@@ -73,6 +73,11 @@ pub(super) fn available(catalog: &StatementCatalog) -> Vec<NamedRow> {
     all().map(row).collect()
 }
 
+/// The name of an installed extension.
+pub(super) fn name_of(catalog: &StatementCatalog, oid: u32) -> Option<&'static str> {
+    all().find(|extension| extension.oid == oid && is_installed(catalog, extension)).map(|extension| extension.name)
+}
+
 /// The OID and the comment of each installed extension.
 pub(super) fn comments(catalog: &StatementCatalog) -> impl Iterator<Item = (u32, &'static str)> {
     all().filter(|extension| is_installed(catalog, extension)).map(|extension| (extension.oid, extension.about))

@@ -22,6 +22,7 @@ use super::call::{
     RowArguments, SystemCallContext, SystemFunction, SystemFunctionBody, SystemParameter, object, of_statement, strict,
 };
 use super::constants::{EXTENSION_ABOUT, EXTENSION_OID};
+use super::descriptions::describe_object;
 use super::expressions::ExpressionDeparser;
 use super::fixed::FunctionRow;
 use super::objects::{StatementObjects, function_by_oid};
@@ -317,27 +318,6 @@ fn export_snapshot(context: &SystemCallContext, _: &RowArguments) -> Result<Cata
         SqlError::unsupported("only a REPEATABLE READ transaction can export its snapshot")
             .with_hint("Begin with BEGIN ISOLATION LEVEL REPEATABLE READ.")
     })
-}
-
-fn describe_object(context: &SystemCallContext, arguments: &RowArguments) -> Result<CatalogValue, SqlError> {
-    let (objects, oid) = (&context.objects, arguments.oid(1).unwrap_or_default());
-    let class = arguments.oid(0).and_then(|class| objects.relation(class)).map(|class| class.name.as_str());
-    let (kind, catalog_type) = match class.filter(|_| arguments.number(2) == Some(0)) {
-        Some("pg_class") => {
-            let Some(relation) = objects.relation(oid) else { return Ok(CatalogValue::Null) };
-            (relation.kind.word(), CatalogType::Regclass)
-        }
-        Some("pg_proc") if let Some(function) = function_by_oid(oid) => {
-            let types: Vec<_> = function.arguments.iter().filter_map(|oid| type_name(*oid, None)).collect();
-            return Ok(format!("function {}({})", function.name, types.join(",")).into());
-        }
-        Some("pg_proc") => ("function", CatalogType::Regprocedure),
-        Some("pg_namespace") => ("schema", CatalogType::Regnamespace),
-        Some("pg_type") => ("type", CatalogType::Regtype),
-        Some("pg_authid") => ("role", CatalogType::Regrole),
-        _ => return Err(SqlError::unsupported("pg_describe_object is not supported for this kind of object")),
-    };
-    Ok(objects.name(catalog_type, oid)?.map(|name| format!("{kind} {name}")).into())
 }
 
 fn parts_of_name(text: &str, is_strict: bool) -> Result<Vec<String>, SqlError> {

@@ -36,7 +36,7 @@ impl StatementObjects {
         Self { catalog, relations: OnceLock::new() }
     }
 
-    fn relations(&self) -> &[RelationRow] {
+    pub(super) fn relations(&self) -> &[RelationRow] {
         self.relations.get_or_init(|| cached::relations(&self.catalog))
     }
 
@@ -77,7 +77,7 @@ impl StatementObjects {
     }
 
     /// The relation's name, with its schema unless the name alone finds it.
-    fn relation_name(&self, oid: u32) -> Option<String> {
+    pub(super) fn relation_name(&self, oid: u32) -> Option<String> {
         let Some(relation) = self.relation(oid) else {
             let Ok(TableOrChunk::Chunk(table, chunk)) = self.catalog.relation(&oid.to_string()) else { return None };
             return table.hypertable().map(|hypertable| qualified_chunk_name(hypertable, chunk.id));

@@ -25,6 +25,12 @@ pub(super) struct PolicyDumpRule {
     pub job: Option<Arc<Job>>,
 }
 
+impl PolicyDumpRule {
+    pub(super) fn name(&self) -> &str {
+        self.job.as_ref().map_or("integer_now", |job| job.procedure.as_str())
+    }
+}
+
 pub(super) fn all(catalog: &StatementCatalog) -> Vec<PolicyDumpRule> {
     if !catalog.settings().is_on("meridian.show_table_options") {
         return Vec::new();
