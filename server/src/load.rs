@@ -6,12 +6,14 @@ mod kept_flags;
 mod arguments;
 mod report;
 mod sources;
+mod digests;
 mod ledger;
 mod violations;
 mod target;
 mod early_copy;
 mod staging;
 mod known_rows;
+mod other_lists;
 mod table_load;
 mod points;
 
@@ -98,6 +100,8 @@ fn open_files(paths: &[PathBuf], args: &LoadArgs, common_keys: &[PathKey]) -> Re
 async fn lock_files(client: &Client, groups: &[FileGroup]) -> Result<(), CommandFailure> {
     let mut names = BTreeSet::new();
     for FileGroup { table, paths } in groups {
+        // All spellings of a table, such as `"t"` and `PUBLIC.T`, must give the same lock.
+        let table = table.rsplit('.').next().unwrap_or_default().trim_matches('"').to_lowercase();
         for path in paths {
             let mut hasher = DefaultHasher::new();
             path.canonicalize().as_ref().unwrap_or(path).hash(&mut hasher);

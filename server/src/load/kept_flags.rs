@@ -6,6 +6,8 @@ use serde::{Deserialize, Serialize};
 /// The flags that say what values mean, and so are expected for all files of a table. Others describe a single file.
 const VALUE_FLAGS: [&str; 7] =
     ["--timezone", "--datestyle", "--decimal", "--first-year", "--epoch", "--null", "--time-expression"];
+/// The flags that decide which row of a file is the first.
+const START_FLAGS: [&str; 4] = ["--rows", "--header", "--skip", "--skip-after-header"];
 /// The zone of a load that names none.
 const DEFAULT_ZONE: &str = "UTC";
 
@@ -39,8 +41,26 @@ impl KeptFlags {
         lacking
     }
 
-    pub(super) fn has(&self, name: &str) -> bool {
-        self.0.iter().any(|(own, _)| own == name)
+    /// Whether a row has the same position in its file as it had with the earlier flags.
+    pub(super) fn has_same_start(&self, earlier: &Self) -> bool {
+        START_FLAGS.iter().all(|name| self.value(name) == earlier.value(name))
+    }
+
+    /// Whether these flags name another part of a JSON document.
+    pub(super) fn names_other_rows(&self, earlier: &Self) -> bool {
+        self.has("--rows") && self.value("--rows") != earlier.value("--rows")
+    }
+
+    pub(super) fn footer_rows(&self) -> u16 {
+        self.value("--skip-footer").and_then(|count| count.parse().ok()).unwrap_or(0)
+    }
+
+    fn has(&self, name: &str) -> bool {
+        self.value(name).is_some()
+    }
+
+    fn value(&self, name: &str) -> Option<&str> {
+        self.0.iter().find(|(own, _)| own == name).map(|(_, value)| value.as_str())
     }
 }
 

@@ -6,11 +6,11 @@ use std::ops::Range;
 use meridian_planner_files::load::{FileCopy, LoadOptions, TablePlan, TargetColumn, quoted};
 
 use super::ledger::FileHistory;
-use super::staging::StagedFile;
+use super::staging::{SHIFTED_ROWS, StagedFile};
 use super::target::TargetTable;
 use crate::failure::CommandFailure;
 
-/// Most files of a run that are sampled. Each may cost a scan of the table.
+/// Most files without a time that a run samples, if its list knows the table. Each costs a scan of the table.
 const SAMPLE_FILES_MAX: usize = 16;
 /// Most rows of a file that are looked up. They are spread over the file, since retention may have dropped its start.
 const SAMPLE_ROWS_MAX: u64 = 1000;
@@ -45,7 +45,13 @@ pub(super) async fn check_not_loaded(
         }
     }
 
-    for rows in due.iter().step_by(due.len().div_ceil(SAMPLE_FILES_MAX).max(1)) {
+    let step = if target.has_unlisted_rows { 1 } else { due.len().div_ceil(SAMPLE_FILES_MAX) };
+    for (position, rows) in due.iter().enumerate() {
+        let has_time = rows.copy.columns().any(|column| column.is_not_null && column.is_instant());
+        if !has_time && !position.is_multiple_of(step) {
+            continue;
+        }
+
         let (is_loaded, other_flag) = match rows.start {
             0 => (rows.has_loaded_file().await?, "--again to load all"),
             _ => (rows.has_loaded_growth().await?, "--on-conflict skip if they are new rows with equal values"),
@@ -55,6 +61,44 @@ pub(super) async fn check_not_loaded(
                 "{}: {} has rows of this file, which this role has not loaded: use --missing to load only the \
                  others, or {other_flag}",
                 rows.copy.file.input.name, target.name
+            )));
+        }
+    }
+    Ok(())
+}
+
+/// Rejects a file whose rows the table has in another zone, where no list has kept the flags of the earlier load.
+/// A comparison would take all its rows for new.
+pub(super) async fn check_not_shifted(
+    target: &TargetTable<'_>,
+    plan: &TablePlan,
+    histories: &[FileHistory],
+    options: &LoadOptions,
+) -> Result<(), CommandFailure> {
+    for (copy, history) in plan.copies.iter().zip(histories) {
+        let lacks_flags = match history {
+            FileHistory::Unknown | FileHistory::Changed { row_count: None, .. } => true,
+            FileHistory::New | FileHistory::Elsewhere { .. } => target.has_unlisted_rows,
+            _ => false,
+        };
+        if !lacks_flags {
+            continue;
+        }
+
+        let staged = match &plan.computed {
+            Some(computed) => StagedFile::send(target, Some(computed), copy, options).await?,
+            None => StagedFile::send_some(0..SHIFTED_ROWS, target, copy, options).await?,
+        };
+        let shift_minutes = staged.find_shift().await?.unwrap_or(0);
+        target.roll_back().await?;
+        if shift_minutes != 0 {
+            return Err(CommandFailure::failed(format!(
+                "{}: {} has the first rows of this file, but {} minutes {}: give the --timezone of their load, or \
+                 use --new-flags if these are other rows",
+                copy.file.input.name,
+                target.name,
+                shift_minutes.abs(),
+                if shift_minutes > 0 { "later" } else { "earlier" }
             )));
         }
     }

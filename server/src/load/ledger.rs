@@ -2,21 +2,23 @@
 //! A restore gives a table a new OID and an earlier state, so an entry of another OID is only a hint.
 
 use std::collections::{BTreeSet, HashMap, HashSet};
+use std::time::SystemTime;
 
 use meridian_planner::SqlError;
 use meridian_planner_files::load::{FileContents, FileCopy, InputFile, RowHashes};
 use meridian_planner_files::path_keys::PathKey;
 use tokio_postgres::Client;
 
+use super::digests::FileDigests;
 use super::kept_flags::KeptFlags;
-use super::sources::{identity, plain_path};
+use super::sources::{bytes_hash, identity, plain_path};
 use crate::import::connection::literal;
 
 /// Each role has its own list, since one could make another's load skip a file.
 const NAME: &str = "SELECT format('%I.%I', coalesce(current_schema(), 'public'), '_loaded_by_' || current_user)";
 const FIRST_COLUMNS: &str = "table_oid bigint, hash text, file text, loaded_at timestamptz";
 /// The columns that version 0.3.0 has not made.
-const LATER_COLUMNS: [&str; 9] = [
+const LATER_COLUMNS: [&str; 11] = [
     "table_name text",
     "size_bytes bigint",
     "row_count bigint",
@@ -26,14 +28,16 @@ const LATER_COLUMNS: [&str; 9] = [
     "column_names text",
     "contents_hash text",
     "contents_bytes bigint",
+    "added_count bigint",
+    "digests text",
 ];
+/// The columns in which other roles look for their files.
+pub(super) const PUBLIC_COLUMNS: &str = "table_oid, table_name, loaded_at, row_count, digests";
 const HAS_LATER_COLUMNS: &str =
-    "SELECT count(*) > 0 FROM pg_attribute WHERE attrelid = to_regclass($1::text) AND attname = 'contents_bytes'";
-/// Hex digits of the hash with which an identity begins.
-const HASH_DIGITS: usize = 32;
+    "SELECT count(*) > 0 FROM pg_attribute WHERE attrelid = to_regclass($1::text) AND attname = 'digests'";
 
 pub(super) struct Ledger {
-    name: String,
+    pub name: String,
     /// The name of the table, as a literal.
     table: String,
     /// The flags of this run.
@@ -58,6 +62,9 @@ struct LedgerEntry {
     column_names: Option<Vec<String>>,
     /// The contents of a compressed file. Version 0.3.0 has noted none.
     contents: Option<FileContents>,
+    loaded_at: Option<SystemTime>,
+    /// The rows that its load has added to the table. Version 0.3.0 has noted none.
+    added_count: Option<u64>,
 }
 
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -96,11 +103,18 @@ impl Ledger {
     /// Creates the list if it is missing. It has no entries until [`Self::read`].
     pub(super) async fn open(client: &Client, table: &str, flags: KeptFlags) -> Result<Self, tokio_postgres::Error> {
         let name: String = client.query_one(NAME, &[]).await?.get(0);
-        let columns = format!("{FIRST_COLUMNS}, {}, PRIMARY KEY (table_oid, hash)", LATER_COLUMNS.join(", "));
-        client.batch_execute(&format!("CREATE TABLE IF NOT EXISTS {name} ({columns})")).await?;
         if !client.query_one(HAS_LATER_COLUMNS, &[&name]).await?.get::<_, bool>(0) {
-            let actions = LATER_COLUMNS.map(|column| format!("ADD COLUMN IF NOT EXISTS {column}"));
-            client.batch_execute(&format!("ALTER TABLE {name} {}", actions.join(", "))).await?;
+            // The script is one transaction, and the first loads of a role may begin at the same time.
+            let script = format!(
+                "SELECT pg_advisory_xact_lock(hashtextextended({}, 0));
+                 CREATE TABLE IF NOT EXISTS {name} ({FIRST_COLUMNS}, {}, PRIMARY KEY (table_oid, hash));
+                 ALTER TABLE {name} {};
+                 GRANT SELECT ({PUBLIC_COLUMNS}) ON {name} TO PUBLIC",
+                literal(&name),
+                LATER_COLUMNS.join(", "),
+                LATER_COLUMNS.map(|column| format!("ADD COLUMN IF NOT EXISTS {column}")).join(", ")
+            );
+            client.batch_execute(&script).await?;
         }
         Ok(Self { name, table: literal(table), flags, entries: Vec::new() })
     }
@@ -115,7 +129,8 @@ impl Ledger {
         let Self { name, table, entries, .. } = self;
         let query = format!(
             "SELECT table_oid = {table}::regclass::oid::bigint, coalesce(table_name = {table}::regclass::text, false),
-                hash, file, size_bytes, row_count, row_hashes, path, flags, column_names, contents_hash, contents_bytes
+                hash, file, size_bytes, row_count, row_hashes, path, flags, column_names, contents_hash, contents_bytes,
+                loaded_at, added_count
              FROM {name} ORDER BY loaded_at"
         );
         for row in client.query(&query, &[]).await? {
@@ -138,6 +153,8 @@ impl Ledger {
                 flags: row.get::<_, Option<&str>>(8).and_then(|text| serde_json::from_str(text).ok()),
                 column_names: row.get::<_, Option<&str>>(9).and_then(|text| serde_json::from_str(text).ok()),
                 contents: contents.map(|(hash, size_bytes)| FileContents { hash, size_bytes }),
+                loaded_at: row.get(12),
+                added_count: count(13),
             });
         }
         Ok(())
@@ -162,10 +179,19 @@ impl Ledger {
         let mut histories = Vec::new();
         for input in inputs {
             let equal = by_identity.get(&input.identity).map_or(&[][..], Vec::as_slice);
-            let is_loaded = equal.iter().any(|entry| entry.origin == EntryOrigin::Own);
-            histories.push(if is_loaded { FileHistory::Loaded } else { self.trace(input, equal, &mut claimed)? });
+            histories.push(match equal.iter().find(|entry| entry.origin == EntryOrigin::Own) {
+                Some(entry) => self.trace_unchanged(entry, inputs.len() == 1),
+                None => self.trace(input, equal, &mut claimed)?,
+            });
         }
         Ok(histories)
+    }
+
+    /// The time at which the table last got a file from this path.
+    pub(super) fn find_last_load(&self, input: &InputFile) -> Option<SystemTime> {
+        let path = plain_path(input);
+        let is_version = |entry: &&LedgerEntry| entry.origin == EntryOrigin::Own && entry.path.as_ref() == Some(&path);
+        self.entries.iter().rfind(is_version)?.loaded_at
     }
 
     /// The name and the flags of an earlier load that this run lacks. That load is the last one of this file, or else
@@ -186,29 +212,48 @@ impl Ledger {
         &self,
         client: &Client,
         copy: &FileCopy,
+        added_count: u64,
         row_hashes: Option<RowHashes>,
         contents: Option<FileContents>,
     ) -> Result<(), tokio_postgres::Error> {
         let Self { name, table, flags, entries } = self;
         let input = &copy.file.input;
+        // A file that is loaded again may have other flags, and so other rows.
         if entries.iter().any(|entry| entry.origin == EntryOrigin::Own && entry.identity == input.identity) {
-            return Ok(());
+            let key = format!("table_oid = {table}::regclass::oid::bigint AND hash = {}", literal(&input.identity));
+            client.batch_execute(&format!("DELETE FROM {name} WHERE {key}")).await?;
         }
+
         let file = [&input.identity, &input.name, &plain_path(input)].map(|text| literal(text)).join(", ");
         let row_hashes = row_hashes.map_or("NULL".to_owned(), |hashes| literal(&hashes.to_string()));
         let flags = literal(&serde_json::json!(flags).to_string());
         let column_names: Vec<_> = copy.columns().map(|column| &column.name).collect();
         let column_names = literal(&serde_json::json!(column_names).to_string());
         let rows = format!("{}, {}, {row_hashes}, {flags}, {column_names}", input.size_bytes, copy.file.row_count);
+        let digests = literal(&serde_json::json!(FileDigests::of(input, contents.as_ref())).to_string());
         let contents = match contents {
             Some(FileContents { hash, size_bytes }) => format!("{}, {size_bytes}", literal(&hash)),
             None => "NULL, NULL".to_owned(),
         };
-        let values =
-            format!("{table}::regclass::oid::bigint, {file}, now(), {table}::regclass::text, {rows}, {contents}");
+        let values = format!(
+            "{table}::regclass::oid::bigint, {file}, now(), {table}::regclass::text, {rows}, {contents}, \
+             {added_count}, {digests}"
+        );
         let columns = "table_oid, hash, file, path, loaded_at, table_name, size_bytes, row_count, row_hashes, flags, \
-            column_names, contents_hash, contents_bytes";
+            column_names, contents_hash, contents_bytes, added_count, digests";
         client.batch_execute(&format!("INSERT INTO {name} ({columns}) VALUES ({values})")).await
+    }
+
+    /// The history of a file whose bytes were loaded. The flags of this run may take rows that were left out then.
+    /// One of several files in a run may have needed a flag that the others do not.
+    fn trace_unchanged(&self, entry: &LedgerEntry, is_alone: bool) -> FileHistory {
+        match (&entry.flags, entry.row_count()) {
+            (Some(earlier), _) if self.flags.names_other_rows(earlier) => entry.to_changed(None),
+            (Some(earlier), Some(row_count)) if is_alone && self.flags.footer_rows() < earlier.footer_rows() => {
+                self.continue_after(entry, row_count)
+            }
+            _ => FileHistory::Loaded,
+        }
     }
 
     /// The history of a file that the table has not got whole. `equal` are the entries of other tables for it.
@@ -224,13 +269,27 @@ impl Ledger {
         let mut starts = self.find_starts(input)?;
         starts.retain(|(entry, _)| has_name(entry) || !claimed.contains(entry.identity.as_str()));
 
+        // A longer start of another name is a copy of this file if it has continued a load, and else a file of its own.
+        let rank = |entry: &LedgerEntry| {
+            let is_continuation = entry.added_count < entry.row_count();
+            (has_name(entry) || is_continuation, entry.row_count(), has_name(entry))
+        };
         let own = starts.iter().filter(|(entry, _)| entry.origin == EntryOrigin::Own);
-        if let Some((entry, is_cut)) = own.max_by_key(|(entry, _)| (has_name(entry), entry.size)) {
+        if let Some((entry, is_cut)) = own.max_by_key(|(entry, _)| rank(entry)) {
             claimed.insert(&entry.identity);
-            let row_count = entry.row_count().unwrap_or(0);
             // An incomplete line that was left out as a footer has done no harm.
-            let has_footer = entry.flags.as_ref().is_some_and(|flags| flags.has("--skip-footer"));
-            return Ok(if *is_cut && !has_footer { FileHistory::Cut } else { FileHistory::Grown(row_count) });
+            let has_footer = entry.flags.as_ref().is_some_and(|flags| flags.footer_rows() > 0);
+            if *is_cut && !has_footer {
+                return Ok(FileHistory::Cut);
+            }
+
+            // All pipes have one name, so they are no versions of each other.
+            let is_start = |version: &LedgerEntry| starts.iter().any(|(start, _)| std::ptr::eq(*start, version));
+            let is_rival = |version: &&LedgerEntry| has_name(version) && version.may_go_beyond(entry);
+            return Ok(match self.entries.iter().filter(is_rival).rfind(|version| !is_start(version)) {
+                Some(version) if has_name(entry) && !input.is_pipe() => version.to_changed(None),
+                _ => self.continue_after(entry, entry.row_count().unwrap_or(0)),
+            });
         }
 
         let last_version = |origin| self.entries.iter().rfind(|entry| entry.origin == origin && has_name(entry));
@@ -249,6 +308,15 @@ impl Ledger {
         Ok(last_version(EntryOrigin::Namesake).map_or(FileHistory::New, |entry| entry.to_changed(None)))
     }
 
+    /// The history of a file that begins with the `row_count` rows of an entry, if this run counts rows alike.
+    fn continue_after(&self, entry: &LedgerEntry, row_count: u64) -> FileHistory {
+        if entry.flags.as_ref().is_none_or(|earlier| self.flags.has_same_start(earlier)) {
+            FileHistory::Grown(row_count)
+        } else {
+            entry.to_changed(entry.row_hashes)
+        }
+    }
+
     /// The entries of files with which this one begins, and whether their last line goes on in it.
     fn find_starts(&self, input: &InputFile) -> Result<Vec<(&LedgerEntry, bool)>, SqlError> {
         fn keys_of(identity: &str) -> Option<&str> {
@@ -256,7 +324,7 @@ impl Ledger {
         }
         // An entry of the same bytes is a file of its own, as `EqualFiles` has numbered them.
         let may_be_start = |entry: &&LedgerEntry| {
-            let has_same_bytes = entry.identity.get(..HASH_DIGITS) == input.identity.get(..HASH_DIGITS);
+            let has_same_bytes = bytes_hash(&entry.identity) == bytes_hash(&input.identity);
             let has_rows = entry.row_count().is_some_and(|row_count| row_count > 0);
             has_rows && !has_same_bytes && keys_of(&entry.identity) == keys_of(&input.identity)
         };
@@ -276,8 +344,16 @@ impl LedgerEntry {
     /// The hash and the size of the file's decompressed contents, and then those of its own bytes.
     fn forms(&self) -> impl Iterator<Item = (&str, u64)> {
         let contents = self.contents.as_ref().map(|contents| (contents.hash.as_str(), contents.size_bytes));
-        let own = self.identity.get(..HASH_DIGITS).zip(self.size.map(|(size_bytes, _)| size_bytes));
+        let own = self.size.map(|(size_bytes, _)| (bytes_hash(&self.identity), size_bytes));
         contents.into_iter().chain(own)
+    }
+
+    /// Whether this version of a file may have brought rows that follow those of the version `start`. An edit after
+    /// `start` may have been undone, or `start` may be a shortened copy. A rotated log has added rows of its own.
+    fn may_go_beyond(&self, start: &Self) -> bool {
+        let is_shortened = start.added_count == Some(0) && self.row_count() > start.row_count();
+        let has_rows = self.row_count() != Some(0);
+        self.origin == EntryOrigin::Own && has_rows && (self.loaded_at > start.loaded_at || is_shortened)
     }
 
     fn to_changed(&self, row_hashes: Option<RowHashes>) -> FileHistory {

@@ -9,6 +9,9 @@ use meridian_store::{is_hidden_or_marker, table_format_of};
 
 use crate::failure::CommandFailure;
 
+/// Hex digits of the hash with which an identity begins.
+const HASH_DIGITS: usize = 32;
+
 /// The files for one table.
 pub(super) struct FileGroup {
     /// The name as SQL spells it.
@@ -81,6 +84,11 @@ pub(super) fn is_second_of_equals(input: &InputFile) -> bool {
 /// Equal contents are other rows if the keys of their paths differ.
 pub(super) fn identity(contents: &str, keys: &[PathKey]) -> String {
     keys.iter().fold(contents.to_owned(), |identity, key| format!("{identity}/{key}"))
+}
+
+/// The hash of a file's bytes, without its number and its keys.
+pub(super) fn bytes_hash(identity: &str) -> &str {
+    identity.get(..HASH_DIGITS).unwrap_or(identity)
 }
 
 /// The path of a file, however the command spells it, and whether or not the file is compressed.

@@ -18,6 +18,10 @@ use crate::import::connection::{FailureContext, first_row, literal, reason};
 
 const STAGE: &str = "pg_temp._load_stage";
 const BLOCK_BYTES: usize = 256 << 10;
+/// The first rows of a file, which are looked up in other zones. So many rarely recur by chance.
+pub(super) const SHIFTED_ROWS: u64 = 16;
+/// The greatest offset of a zone from UTC. All offsets are multiples of 15 minutes.
+const SHIFT_MINUTES_MAX: i32 = 14 * 60;
 
 /// The rows of a file that go into the table.
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -101,6 +105,51 @@ impl<'a> StagedFile<'a> {
         let query = format!("SELECT count(*) FROM ({missing}) AS missing WHERE _load_row >= {start}");
         let found = self.target.client.query_one(&query, &[]).await.map_err(|error| self.reject(&error))?;
         Ok(found.get::<_, i64>(0).unsigned_abs())
+    }
+
+    /// The position of the first row that the table lacks.
+    pub(super) async fn find_first_missing(&self) -> Result<Option<u64>, CommandFailure> {
+        let query = format!("SELECT min(_load_row) FROM ({}) AS missing", self.select_missing().await?);
+        let found = self.target.client.query_one(&query, &[]).await.map_err(|error| self.reject(&error))?;
+        Ok(found.get::<_, Option<i64>>(0).map(i64::unsigned_abs))
+    }
+
+    /// The least number of minutes by which the table has the first rows later than the file. Rows beyond the table's
+    /// last time do not count, since the file may have grown. Constant values would match at any distance.
+    pub(super) async fn find_shift(&self) -> Result<Option<i32>, CommandFailure> {
+        let TargetTable { client, name: table, .. } = self.target;
+        let Some((column, value)) = self.find_time() else { return Ok(None) };
+        let others: Vec<_> = self.values.iter().filter(|(other, _)| other.name != column.name).collect();
+        if column.sql_type != SqlType::Timestamptz || others.is_empty() {
+            return Ok(None);
+        }
+
+        let margin = format!("interval '{SHIFT_MINUTES_MAX} minutes'");
+        let query = format!(
+            "SELECT (min({value}) - {margin})::text, (max({value}) + {margin})::text
+             FROM {STAGE} WHERE _load_row < {SHIFTED_ROWS}"
+        );
+        let within = self.select_between(column, &query).await?;
+        let time = quoted(&column.name);
+        let names = others.iter().map(|(other, _)| quoted(&other.name)).collect::<Vec<_>>().join(", ");
+        let staged = others.iter().map(|(_, value)| value.as_str()).collect::<Vec<_>>().join(", ");
+        let query = format!(
+            "WITH _load_shifted AS (
+                SELECT _load_minutes, {value} + _load_minutes * interval '1 minute' AS _load_time,
+                    ROW({staged})::text AS _load_text
+                FROM {STAGE}, generate_series(-{SHIFT_MINUTES_MAX}, {SHIFT_MINUTES_MAX}, 15) AS _load_minutes
+                WHERE _load_row < {SHIFTED_ROWS}
+            ), _load_stored AS (
+                SELECT {time} AS _load_time, ROW({names})::text AS _load_text FROM {table}
+                WHERE {within} AND {time} IN (SELECT _load_time FROM _load_shifted)
+            )
+            SELECT _load_minutes FROM _load_shifted LEFT JOIN _load_stored USING (_load_time, _load_text)
+            WHERE _load_time <= (SELECT max({time}) FROM {table} WHERE {within}) GROUP BY 1
+            HAVING count(_load_stored._load_time) = count(*) AND count(DISTINCT _load_text) > 1
+            ORDER BY abs(_load_minutes) LIMIT 1"
+        );
+        let found = client.query_opt(&query, &[]).await.map_err(|error| self.reject(&error))?;
+        Ok(found.map(|row| row.get(0)))
     }
 
     /// The chunk interval for the computed times.
@@ -271,8 +320,8 @@ impl<'a> StagedFile<'a> {
         format!("SELECT _load_row, {} FROM {STAGE}", values.join(", "))
     }
 
-    /// Rows are compared as text, since some types have no equality. Only the file's range of time is read.
-    /// Of equal rows, the last ones are missing.
+    /// The query for the rows that the table lacks. Rows are compared as text, since some types have no equality.
+    /// If the file has a row three times and the table has it twice, the query gives its third occurrence.
     async fn select_missing(&self) -> Result<String, CommandFailure> {
         let rows = self.select_all();
         let names = self.quoted_names().join(", ");
@@ -292,7 +341,12 @@ impl<'a> StagedFile<'a> {
     async fn select_time_range(&self) -> Result<String, CommandFailure> {
         let Some((column, value)) = self.find_time() else { return Ok("true".to_owned()) };
         let query = format!("SELECT min({value})::text, max({value})::text FROM {STAGE}");
-        let ends = self.target.client.query_one(&query, &[]).await.tried("find the times of the file")?;
+        self.select_between(column, &query).await
+    }
+
+    /// The condition that a column lies between the two times which `query` gives.
+    async fn select_between(&self, column: &TargetColumn, query: &str) -> Result<String, CommandFailure> {
+        let ends = self.target.client.query_one(query, &[]).await.tried("find the times of the file")?;
         Ok(match (ends.get::<_, Option<&str>>(0), ends.get::<_, Option<&str>>(1)) {
             (Some(first), Some(last)) => {
                 format!("{} BETWEEN {} AND {}", quoted(&column.name), literal(first), literal(last))

@@ -11,8 +11,9 @@ use tokio_postgres::Client;
 
 use super::arguments::LoadArgs;
 use super::early_copy::EarlyCopy;
-use super::known_rows::{check_not_loaded, check_not_widened};
+use super::known_rows::{check_not_loaded, check_not_shifted, check_not_widened};
 use super::ledger::FileHistory;
+use super::other_lists::check_not_listed;
 use super::report::{comment, counted, gauge, with_progress};
 use super::sources::is_second_of_equals;
 use super::staging::{RowFilter, StagedFile};
@@ -57,10 +58,7 @@ pub(super) async fn load_table(
     let options = args.options().for_table(target.columns.as_deref());
     let mut load = TableLoad { is_new: target.columns.is_none(), target, args, options };
     let Some(mut plan) = load.plan_or_finish(due, loaded).await? else { return Ok(()) };
-    let has_rule = args.again || args.missing || args.on_conflict.is_some();
-    if (load.target.has_unlisted_rows || load.target.is_shared) && load.target.can_compare && !has_rule {
-        check_not_loaded(&load.target, &plan, &due_histories, &load.options).await?;
-    }
+    load.check_unlisted_loads(&plan, &due_histories).await?;
 
     for (mut copy, history) in std::mem::take(&mut plan.copies).into_iter().zip(due_histories) {
         let row_count =
@@ -100,8 +98,28 @@ impl TableLoad<'_> {
 
         let (plan, row_count) = plan_beside(&early, target, target.name, planning, options)?;
         let Some(row_count) = row_count else { return target.roll_back().await.map(|()| Some(plan)) };
-        target.commit(&plan.copies[0], options).await?;
+        target.commit(&plan.copies[0], row_count, options).await?;
         report(&plan.copies[0].file, row_count, target.name).map(|()| None)
+    }
+
+    /// Rejects files that the table has got by loads which this role's list does not describe.
+    async fn check_unlisted_loads(&self, plan: &TablePlan, histories: &[FileHistory]) -> Result<(), CommandFailure> {
+        let Self { target, args, options, .. } = self;
+        if target.is_empty || args.again {
+            return Ok(());
+        }
+        if target.can_compare && !args.new_flags {
+            check_not_shifted(target, plan, histories, options).await?;
+        }
+        if args.missing || args.on_conflict.is_some() {
+            return Ok(());
+        }
+
+        if target.can_compare && (target.has_unlisted_rows || target.is_shared) {
+            check_not_loaded(target, plan, histories, options).await?;
+        }
+        let inputs: Vec<_> = plan.copies.iter().map(|copy| &copy.file.input).collect();
+        check_not_listed(target, &inputs, histories).await
     }
 
     /// Loads what the table lacks of a file. Returns the number of those rows.
@@ -125,17 +143,41 @@ impl TableLoad<'_> {
             self.create_for_staged(plan, &staged).await?;
         }
         let is_guarded = filter == RowFilter::Missing && !args.missing;
-        if is_guarded {
-            check_not_widened(&staged, copy, history, target.name).await?;
+        let row_count = if is_guarded {
+            self.insert_missing(&staged, copy, computed.as_ref(), history).await?
+        } else {
+            staged.insert(filter, args.on_conflict).await?
+        };
+        target.commit(copy, row_count, options).await.map(|()| row_count)
+    }
+
+    /// Inserts the rows that the table lacks, if the file's history explains the others. Returns their number.
+    async fn insert_missing(
+        &self,
+        staged: &StagedFile<'_>,
+        copy: &FileCopy,
+        computed: Option<&TargetColumn>,
+        history: &FileHistory,
+    ) -> Result<u64, CommandFailure> {
+        check_not_widened(staged, copy, history, self.target.name).await?;
+
+        // All pipes have one name, so the earlier one may have come from another source with equal rows.
+        let is_clock = |column: &TargetColumn| matches!(column.sql_type, SqlType::Timestamptz | SqlType::Timestamp);
+        let are_same_rows = copy.columns().chain(computed).any(is_clock) && !copy.file.input.is_pipe();
+
+        // Without a list, a file has grown if the table has its first rows, and none of the later ones.
+        let mut grown_after = None;
+        if *history == FileHistory::Unknown && are_same_rows {
+            let Some(position) = staged.find_first_missing().await? else { return Ok(0) };
+            grown_after = Some(position);
         }
 
-        let row_count = staged.insert(filter, args.on_conflict).await?;
-        if is_guarded {
-            let mut columns = copy.columns().chain(&computed);
-            let has_clock = columns.any(|column| matches!(column.sql_type, SqlType::Timestamptz | SqlType::Timestamp));
-            check_found(&copy.file, copy.file.row_count - row_count, history, has_clock, target.name)?;
+        let row_count = staged.insert(RowFilter::Missing, None).await?;
+        let found_count = copy.file.row_count - row_count;
+        if grown_after != Some(found_count) {
+            check_found(&copy.file, found_count, history, are_same_rows, self.target.name)?;
         }
-        target.commit(copy, options).await.map(|()| row_count)
+        Ok(row_count)
     }
 
     fn pick_filter(&self, copy: &FileCopy, history: &FileHistory) -> Result<RowFilter, CommandFailure> {
@@ -162,7 +204,7 @@ impl TableLoad<'_> {
             {
                 Ok(RowFilter::Missing)
             }
-            FileHistory::Changed { row_count: Some(1..), row_hashes, .. } => {
+            FileHistory::Changed { row_count: None | Some(1..), row_hashes, .. } => {
                 let overlap = row_hashes.map(|hashes| hashes.find_overlap(copy, &self.options));
                 match overlap.transpose().map_err(failed)? {
                     Some(RowOverlap::Absent) => Ok(RowFilter::After(0)),
@@ -238,14 +280,12 @@ fn check_found(
     file: &LoadFile,
     found_count: u64,
     history: &FileHistory,
-    has_clock: bool,
+    are_same_rows: bool,
     table: &str,
 ) -> Result<(), CommandFailure> {
     let is_whole = found_count == file.row_count;
     let is_explained = match history {
         FileHistory::Changed { row_count, .. } => {
-            // All pipes have one name, so the earlier one may have come from another source with equal rows.
-            let are_same_rows = has_clock && !file.input.is_pipe();
             are_same_rows || row_count.is_none_or(|row_count| found_count >= row_count)
         }
         FileHistory::Elsewhere { row_counts, .. } => is_whole || row_counts.contains(&found_count),

@@ -42,6 +42,8 @@ pub(super) struct TargetTable<'a> {
     pub can_compare: bool,
     /// Whether a trigger may change the rows of a file, which a comparison would then miss.
     pub may_change_rows: bool,
+    /// Whether the table is known to have no rows.
+    pub is_empty: bool,
     /// Whether the table has rows, although the list has no file for it.
     pub has_unlisted_rows: bool,
     /// Whether the table has rows, and another role may insert some. Its loads are missing from this role's list.
@@ -58,6 +60,7 @@ impl<'a> TargetTable<'a> {
             client,
             name,
             ledger: None,
+            is_empty: columns.is_none(),
             columns,
             can_compare: false,
             may_change_rows: false,
@@ -88,7 +91,7 @@ impl<'a> TargetTable<'a> {
             Ok(row_count) => row_count,
             Err(error) => return Err(CommandFailure::failed(self.explain(&error, copy, options).await)),
         };
-        self.commit(copy, options).await.map(|()| row_count)
+        self.commit(copy, row_count, options).await.map(|()| row_count)
     }
 
     /// Begins the transaction of a file.
@@ -100,8 +103,13 @@ impl<'a> TargetTable<'a> {
             .tried(&format!("create the table {}", self.name))
     }
 
-    /// Notes the file as loaded, and commits.
-    pub(super) async fn commit(&self, copy: &FileCopy, options: &LoadOptions) -> Result<(), CommandFailure> {
+    /// Notes the file as loaded, with the number of rows that it has added, and commits.
+    pub(super) async fn commit(
+        &self,
+        copy: &FileCopy,
+        added_count: u64,
+        options: &LoadOptions,
+    ) -> Result<(), CommandFailure> {
         let InputFile { name, .. } = &copy.file.input;
         if let Some(ledger) = &self.ledger {
             let mut row_hashes = None;
@@ -109,7 +117,7 @@ impl<'a> TargetTable<'a> {
                 row_hashes = Some(RowHashes::of(copy, options).map_err(failed)?);
             }
             let contents = copy.file.input.hash_contents().map_err(failed)?;
-            let noted = ledger.note(self.client, copy, row_hashes, contents).await;
+            let noted = ledger.note(self.client, copy, added_count, row_hashes, contents).await;
             noted.tried(&format!("note {name} as loaded"))?;
         }
         self.client.batch_execute("COMMIT").await.tried(&format!("commit the rows of {name}"))
@@ -171,7 +179,6 @@ impl<'a> TargetTable<'a> {
     }
 
     async fn open_ledger(&mut self, flags: KeptFlags) -> Result<(), tokio_postgres::Error> {
-        let mut is_empty = self.columns.is_none();
         let mut sees_all_rows = false;
         let mut has_other_writers = false;
         if self.columns.is_some() {
@@ -185,12 +192,12 @@ impl<'a> TargetTable<'a> {
         let mut ledger = Ledger::open(self.client, self.name, flags).await?;
         // Under a policy, a full table can look empty.
         if sees_all_rows {
-            is_empty = self.client.query(&format!("SELECT 1 FROM {} LIMIT 1", self.name), &[]).await?.is_empty();
-            if is_empty {
+            self.is_empty = self.client.query(&format!("SELECT 1 FROM {} LIMIT 1", self.name), &[]).await?.is_empty();
+            if self.is_empty {
                 ledger.clear(self.client).await?;
             }
         }
-        if !is_empty {
+        if !self.is_empty {
             ledger.read(self.client).await?;
             self.has_unlisted_rows = sees_all_rows && !ledger.knows_table();
             self.is_shared = has_other_writers;

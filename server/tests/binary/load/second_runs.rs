@@ -94,6 +94,25 @@ async fn the_contents_of_a_compressed_file_are_known_under_any_name() {
 }
 
 #[tokio::test]
+async fn a_file_goes_on_after_the_longest_of_its_loaded_starts() {
+    let site = LoadSite::start().await;
+    // The compressed file has more rows than the plain one, but fewer bytes.
+    site.write("packed", days(1..=20));
+    site.load("packed");
+    for last in [21, 22] {
+        site.write("packed.gz", compress_with_gzip(&days(1..=last)));
+        site.load("packed.gz");
+    }
+    assert_eq!(site.sql.one("SELECT count(*) FROM packed").await, "22");
+
+    for (name, last) in [("log", 1), ("copy", 2), ("log", 3)] {
+        site.write(name, days(1..=last));
+        site.load(&format!("{name} --table log"));
+    }
+    assert_eq!(numbers(&site, "log").await, "1 2 3");
+}
+
+#[tokio::test]
 async fn a_file_is_no_version_of_another_one_of_its_run() {
     let site = LoadSite::start().await;
     site.write("east/t.gz", compress_with_gzip(&days(1..=1)));
@@ -134,7 +153,8 @@ async fn runs_that_overlap_load_new_rows_once() {
     let site = LoadSite::start().await;
     for last in [2, 9] {
         site.write("log", days(1..=last));
-        let commands = ["log", "./log", "log log"].map(|arguments| site.command("meridian", arguments));
+        let commands =
+            ["log", "./log", "log log", "log --table public.LOG"].map(|arguments| site.command("meridian", arguments));
         for running in commands.map(|command| std::thread::spawn(|| run(command))) {
             let output = running.join().unwrap();
             assert_eq!(output.code, Some(0), "{output:?}");
@@ -217,6 +237,145 @@ async fn roles_that_take_turns_double_no_rows() {
     site.assert_fails("t", "--on-conflict skip");
     site.load("t --on-conflict skip");
     assert_eq!(numbers(&site, "t").await, "1 2 3 4 5 6 6 6");
+}
+
+#[tokio::test]
+async fn roles_that_see_no_rows_notice_the_loads_of_others() {
+    let site = LoadSite::start().await;
+    let load_as = |role: &str, arguments: &str| run(site.command(role, &format!("{arguments} --table t")));
+    site.write("t", days(1..=2));
+    site.write("array", json_days(5..=6));
+    site.load("t array --table t");
+    site.sql
+        .run(
+            "CREATE ROLE east LOGIN; CREATE ROLE west LOGIN; GRANT CREATE ON SCHEMA public TO east, west;
+             GRANT INSERT ON t TO east, west; GRANT SELECT ON t TO west;
+             ALTER TABLE t ENABLE ROW LEVEL SECURITY; CREATE POLICY adding ON t FOR INSERT WITH CHECK (true)",
+        )
+        .await;
+    site.write("grown.gz", compress_with_gzip(&days(1..=3)));
+    site.write("array", json_days(6..=7));
+    for role in ["east", "west"] {
+        for file in ["t", "grown.gz", "array"] {
+            let output = load_as(role, file);
+            assert!(output.stderr.contains("the role meridian has loaded this file"), "{role} {file}: {output:?}");
+        }
+    }
+
+    // Each role still loads files of its own.
+    site.write("own", days(8..=8));
+    assert_eq!(load_as("east", "own").code, Some(0));
+    site.write("own", days(8..=9));
+    assert!(load_as("west", "own").stderr.contains("the role east"));
+    assert_eq!(load_as("east", "own").code, Some(0));
+    assert_eq!(numbers(&site, "t").await, "1 2 5 6 8 9");
+
+    let readable = "SELECT attname FROM pg_attribute WHERE attrelid = '_loaded_by_east'::regclass AND attnum > 0
+                    AND has_column_privilege('west', attrelid, attnum, 'SELECT') ORDER BY attnum";
+    assert_eq!(site.sql.rows(readable).await.join(" "), "table_oid loaded_at table_name row_count digests");
+
+    // A list with a policy is not read, and neither is a table that only looks like a list.
+    site.sql
+        .run(
+            "ALTER TABLE _loaded_by_east ENABLE ROW LEVEL SECURITY;
+             CREATE POLICY reading ON _loaded_by_east USING (true);
+             CREATE TABLE _loaded_by_nobody AS SELECT 1 AS digests; GRANT SELECT ON _loaded_by_nobody TO PUBLIC",
+        )
+        .await;
+    assert_eq!(load_as("west", "own").code, Some(0));
+}
+
+#[tokio::test]
+async fn one_known_file_among_many_stops_a_run() {
+    let site = LoadSite::start().await;
+    for day in 1..=20 {
+        site.write(&format!("t/{day:02}"), days(day..=day));
+    }
+    site.load("t/02 --table t");
+    site.sql.run("DROP TABLE _loaded_by_meridian").await;
+    site.assert_fails("t", "t/02: \"t\" has rows of this file");
+
+    // A role that has lost its privileges is known by its list.
+    site.load("t/02 --table t --missing");
+    site.sql.run("CREATE ROLE cron LOGIN; GRANT CREATE ON SCHEMA public TO cron; GRANT ALL ON t TO cron").await;
+    assert_eq!(run(site.command("cron", "t/04 --table t")).code, Some(0));
+    site.sql.run("REVOKE ALL ON t FROM cron").await;
+    site.assert_fails("t", "t/04: the role cron has loaded this file");
+    assert_eq!(numbers(&site, "t").await, "2 4");
+}
+
+#[tokio::test]
+async fn a_file_that_shrinks_or_loses_an_edit_is_not_doubled_when_it_grows() {
+    let site = LoadSite::start().await;
+    for last in [5, 3, 4, 6] {
+        site.write("shrunk", hours(1..=last));
+        site.load("shrunk");
+    }
+    assert_eq!(numbers(&site, "shrunk").await, "1 2 3 4 5 6");
+
+    for contents in [hours(1..=2), hours(1..=3).replace(",1\n", ",0\n"), hours(1..=4)] {
+        site.write("edited", contents);
+        site.load("edited");
+    }
+    assert_eq!(numbers(&site, "edited").await, "0 1 2 3 4");
+
+    // A rotated log is not compared, so its deleted rows stay away.
+    for range in [1..=3, 4..=5] {
+        site.write("rotated", hours(range));
+        site.load("rotated");
+    }
+    site.sql.run("DELETE FROM rotated WHERE n = 4").await;
+    site.write("rotated", hours(4..=6));
+    site.load("rotated");
+    assert_eq!(numbers(&site, "rotated").await, "1 2 3 5 6");
+}
+
+#[tokio::test]
+async fn flags_that_take_other_rows_of_a_loaded_file_lose_none() {
+    let site = LoadSite::start().await;
+    site.write("both", format!(r#"{{"east": {}, "west": {}}}"#, json_days(1..=2), json_days(3..=4)));
+    site.load("both --rows east");
+    site.assert_fails("both --rows west", "with --rows east");
+    for arguments in ["both --rows west --new-flags", "both --rows west", "both --rows east --new-flags"] {
+        site.load(arguments);
+    }
+    assert_eq!(numbers(&site, "\"both\"").await, "1 2 3 4");
+
+    site.write("ended", days(1..=3));
+    site.load("ended --skip-footer 1");
+    site.assert_fails("ended", "with --skip-footer 1");
+    site.load("ended --new-flags");
+    site.write("ended", days(1..=4));
+    site.load("ended");
+    assert_eq!(numbers(&site, "ended").await, "1 2 3 4");
+
+    site.write("moved", hours(1..=2));
+    site.load("moved");
+    site.write("moved", hours(1..=4));
+    site.load("moved --skip-after-header 1");
+    assert_eq!(numbers(&site, "moved").await, "1 2 3 4");
+}
+
+#[tokio::test]
+async fn a_forgotten_zone_is_noticed_without_a_list() {
+    let site = LoadSite::start().await;
+    let load = |arguments: &str| run(site.command("plain", arguments));
+    site.sql.run("CREATE ROLE plain LOGIN; REVOKE CREATE ON SCHEMA public FROM PUBLIC").await;
+    site.sql.run("CREATE TABLE log (time timestamptz NOT NULL, n int); GRANT SELECT, INSERT ON log TO plain").await;
+    site.write("log", hours(1..=2));
+    assert_eq!(load("log --timezone Asia/Kolkata").code, Some(0));
+
+    site.write("log", hours(1..=3));
+    for arguments in ["log", "log --missing"] {
+        assert!(load(arguments).stderr.contains("330 minutes earlier"), "{arguments}");
+    }
+    site.assert_fails("log", "330 minutes earlier");
+    assert_eq!(load("log --timezone Asia/Kolkata").code, Some(0));
+    assert_eq!(numbers(&site, "log").await, "1 2 3");
+
+    // A gap is no growth: its row may have been changed or deleted on purpose.
+    site.sql.run("DELETE FROM log WHERE n = 2").await;
+    assert!(load("log --timezone Asia/Kolkata").stderr.contains("has 2 of its 3 rows"));
 }
 
 #[tokio::test]
@@ -364,12 +523,24 @@ async fn the_list_of_version_0_3_0_still_counts() {
     site.write("log", days(1..=2));
     site.load("log");
     let actions = "DROP table_name, DROP size_bytes, DROP row_count, DROP row_hashes, DROP path, DROP flags, \
-        DROP column_names, DROP contents_hash, DROP contents_bytes";
+        DROP column_names, DROP contents_hash, DROP contents_bytes, DROP added_count, DROP digests";
     site.sql.run(&format!("ALTER TABLE _loaded_by_meridian {actions}")).await;
     assert!(site.load("log").stdout.contains("skipped"));
     site.write("log", days(1..=3));
     site.load("log");
     assert_eq!(numbers(&site, "log").await, "1 2 3");
+
+    // Such an entry does not tell where the new rows begin.
+    site.sql.run("CREATE ROLE blind LOGIN; GRANT CREATE ON SCHEMA public TO blind").await;
+    site.sql.run("CREATE TABLE closed (day date, n int); GRANT INSERT ON closed TO blind").await;
+    assert_eq!(run(site.command("blind", "log --table closed")).code, Some(0));
+    site.sql.run(&format!("ALTER TABLE _loaded_by_blind {actions}")).await;
+    site.write("log", days(1..=4));
+    assert!(run(site.command("blind", "log --table closed")).stderr.contains("cannot compare"));
+}
+
+fn hours(hours: RangeInclusive<u8>) -> String {
+    format!("time,n\n{}", hours.map(|hour| format!("2024-01-01 {hour:02}:00,{hour}\n")).collect::<String>())
 }
 
 fn days(days: RangeInclusive<u8>) -> String {
