@@ -3,11 +3,15 @@
 //! neighbours become one (Epicoco et al., "UDDSketch: Accurate Tracking of Quantiles in Data Streams", 2020).
 
 mod bytes;
+mod estimate;
 
 use datafusion::common::Result;
 use meridian_builtins::failures::function_error;
+use meridian_proto::rows::{map_values, vectorised};
 use meridian_proto::sqlstate::INVALID_PARAMETER_VALUE;
 use prost::Message;
+
+use self::estimate::estimate_exponent;
 
 /// Number of buckets of a sketch, as TimescaleDB's toolkit has it.
 pub(super) const BUCKETS_DEFAULT: u64 = 200;
@@ -18,6 +22,8 @@ const MIDDLE: i64 = 1 << 50;
 /// Buckets of the infinity and of NaN, which is greater.
 const INFINITY: i64 = i64::MAX - 1;
 const NAN: i64 = i64::MAX;
+/// Marks a value whose bucket is not known yet. No bucket has this number.
+const UNKNOWN: i64 = i64::MIN;
 /// Values that are counted at once. The buckets grow wider in between, so that later values lie close together.
 const ADDED_VALUES_MAX: usize = 1024;
 /// Most buckets between the least and the greatest value, for each value, with which an array is quicker than a sort.
@@ -97,7 +103,7 @@ impl PercentileSketch {
             let width = self.growth().ln();
             match values {
                 [value] => self.fill(&[SketchBucket { number: find_bucket(*value, width), count: 1 }]),
-                _ => self.fill(&count_buckets(values.iter().map(|value| find_bucket(*value, width)).collect())),
+                _ => self.fill(&count_buckets(find_buckets(values, width))),
             }
         }
     }
@@ -234,9 +240,34 @@ fn find_bucket(value: f64, width: f64) -> i64 {
     if value < 0.0 { -bucket } else { bucket }
 }
 
+/// [`find_bucket`] for many values. Only the few whose estimates leave a doubt need an exact logarithm.
+fn find_buckets(values: &[f64], width: f64) -> Vec<i64> {
+    let per_width = width.recip() as f32;
+    let mut numbers = map_values(
+        values,
+        #[inline(always)]
+        move |value| {
+            let (exponent, is_sure) = estimate_exponent(value.abs() as f32, per_width);
+            let bucket = MIDDLE + i64::from(exponent);
+            let number = if value < 0.0 { -bucket } else { bucket };
+            if is_sure { number } else { UNKNOWN }
+        },
+    );
+
+    for (number, value) in numbers.iter_mut().zip(values) {
+        if *number == UNKNOWN {
+            *number = find_bucket(*value, width);
+        }
+    }
+    numbers
+}
+
 /// How often each number occurs, in ascending order. Numbers that lie close together are counted without a sort.
 fn count_buckets(mut numbers: Vec<i64>) -> Vec<SketchBucket> {
-    let (least, greatest) = numbers.iter().fold((i64::MAX, i64::MIN), |(min, max), at| (min.min(*at), max.max(*at)));
+    let (least, greatest) = vectorised(
+        #[inline(always)]
+        || numbers.iter().fold((i64::MAX, i64::MIN), |(min, max), at| (min.min(*at), max.max(*at))),
+    );
     let span = greatest.abs_diff(least);
     if span > (PLACES_PER_VALUE_MAX * numbers.len()) as u64 {
         numbers.sort_unstable();
@@ -320,6 +351,24 @@ mod tests {
             }
             let only_buckets = PercentileSketch { buckets: one_by_one.buckets, ..PercentileSketch::default() };
             assert_eq!(only_buckets.encode_to_vec(), stored.encode_to_vec());
+        }
+    }
+
+    #[test]
+    fn estimates_give_the_buckets_of_exact_logarithms() {
+        let mut random = ChaCha8Rng::seed_from_u64(2);
+        for width in [2e-12, 1e-6, 1e-4, 0.002, 0.016, 1.0, 300.0, f64::INFINITY] {
+            let mut values = vec![0.0, -0.0, 1.0, f64::NAN, f64::INFINITY, f64::MAX, f64::MIN_POSITIVE, 1e-40, 3.5e38];
+            for _ in 0..5000 {
+                let logarithm = f64::from(random.next_u32() as i32) / f64::from(1_u32 << (24 + random.next_u32() % 7));
+                let border = ((logarithm / width).round() * width).exp();
+                values.extend([f64::from_bits(random.next_u64()), logarithm.exp(), border, -border.next_up()]);
+                values.extend([-1e-4, -1e-5, -2e-6, -1e-7, 1e-7, 2e-6, 1e-5, 1e-4].map(|share| border * (1.0 + share)));
+            }
+
+            for (value, number) in values.iter().zip(find_buckets(&values, width)) {
+                assert_eq!(number, find_bucket(*value, width), "{value} with a width of {width}");
+            }
         }
     }
 
