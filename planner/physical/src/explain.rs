@@ -33,6 +33,7 @@ use crate::joins::placement_of;
 use crate::operators::facts_of;
 use crate::range_join::RangeJoinExec;
 use crate::remote_scan::RemoteScanExec;
+use crate::run_merge::count_rows_in_runs;
 use crate::shuffle::{GatherExec, InputKind, StageInputExec};
 use crate::spilling_join::SpillingJoinExec;
 pub use crate::timing::OperatorActuals;
@@ -160,6 +161,7 @@ impl<'a> ExplainBuilder<'a> {
             }
             let spilled = spilled.filter(|bytes| *bytes > 0);
             node.details.extend(spilled.map(|bytes| ("Bytes Spilled".to_owned(), json!(bytes))));
+            node.add("Rows in Whole Runs", count_rows_in_runs(plan.as_ref()));
         }
         ExplainNode { children: in_postgresqls_order(plan, children), ..node }
     }

@@ -35,6 +35,7 @@ pub mod look_up;
 pub mod rounds;
 mod long_top;
 mod number_sort;
+mod run_merge;
 mod subtotals;
 mod many_groups;
 pub mod heavy;

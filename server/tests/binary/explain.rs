@@ -150,6 +150,26 @@ async fn operators_on_other_nodes_have_rows_and_times() {
 }
 
 #[tokio::test]
+async fn series_from_several_shards_are_merged_in_whole_runs() {
+    let cluster = ServerCluster::start(1, 2);
+    let sql = cluster.connect().await;
+    sql.run("CREATE TABLE m (time timestamptz NOT NULL, device int, v int)").await;
+    sql.run("SELECT create_hypertable('m', 'time', chunk_time_interval => interval '1 day')").await;
+    sql.run("ALTER TABLE m SET (timescaledb.compress, timescaledb.compress_segmentby = 'device')").await;
+    sql.run("INSERT INTO m SELECT timestamptz '2024-01-01Z' + n * interval '15 s', n % 10, n FROM generate_series(0, 19999) n")
+        .await;
+    sql.run("SELECT compress_chunk(c) FROM show_chunks('m') c").await;
+
+    let steps = "SELECT sum(abs(step)) FROM (SELECT v - lag(v) OVER (PARTITION BY device ORDER BY time) step FROM m) t";
+    assert_eq!(sql.one(steps).await, "199900");
+
+    // The rows of the last shard with any need no merge.
+    let top = tree(&sql, steps).await;
+    let merge = find(&top["Plan"], "Merge Append").unwrap_or_else(|| panic!("{top:#}"));
+    assert!(merge["Rows in Whole Runs"].as_u64() > Some(19_000), "{top:#}");
+}
+
+#[tokio::test]
 async fn options_choose_what_is_shown() {
     let node = ServerNode::start();
     let sql = node.connect().await;

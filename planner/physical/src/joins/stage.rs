@@ -53,6 +53,7 @@ use crate::rules::cte_inputs::for_buffer;
 use crate::rules::distribute;
 use crate::rules::push_down::{absorbed, push_down};
 use crate::rules::series_joins::as_series_join;
+use crate::run_merge::with_run_merges;
 use crate::shuffle::{
     RowSink, may_spread, pick_left_rows_max, shuffled, shuffled_into, threshold_of, without_portions,
 };
@@ -102,7 +103,8 @@ impl JoinStageOptions {
             Some(threshold) => shuffled(plan, threshold, self.pushes_joins, &self.cancel)?,
             None => plan,
         };
-        stoppable(with_number_sorts(with_long_tops(with_subtotals(plan)?)?)?, &self.cancel)
+        let plan = with_number_sorts(with_long_tops(with_subtotals(plan)?)?)?;
+        stoppable(with_run_merges(plan)?, &self.cancel)
     }
 
     /// Like [`Self::finish`], for a plan whose rows the data nodes insert if they can.
