@@ -17,6 +17,8 @@ use meridian_hyperfunctions::steps::{Grain, Side, TimeSteps};
 use meridian_hyperfunctions::{finest_unit_of_template, scalar_function};
 use meridian_proto::time::{US_PER_DAY, US_PER_SECOND};
 
+use crate::fit_numeric::FIT_NUMERIC;
+
 /// Greatest dividend whose quotient is never rounded up to the next whole number, as a double or as a numeric. In
 /// microseconds it lies in the year 2106.
 const DIVIDEND_MAX: i64 = (1 << 32) * US_PER_SECOND;
@@ -61,6 +63,8 @@ struct TimeNumber {
     is_float: bool,
     /// Whether the last digit may be rounded. Only a rounding to a whole number may follow then.
     is_quotient: bool,
+    /// Whether a double of seconds was multiplied. It is then exact only at whole seconds, where its spans must begin.
+    is_rounded_product: bool,
     /// Whether the clock starts anew with each minute. No span may then reach into the next minute.
     is_of_minute: bool,
 }
@@ -113,8 +117,14 @@ fn follow_operation(expr: &Arc<dyn PhysicalExpr>, arguments: &[Dependence]) -> O
         return follow_arithmetic(name, arguments);
     }
 
+    let call = expr.downcast_ref::<ScalarFunctionExpr>()?;
+    if call.fun() == FIT_NUMERIC.as_ref() && call.return_type().is_integer() {
+        let number = arguments.first()?.number()?;
+        return number.cast_to(call.return_type()).or_else(|| number.round_half_up()).map(Dependence::Number);
+    }
+
     // A user's routine may have the name of a kernel.
-    let kernel = expr.downcast_ref::<ScalarFunctionExpr>()?.fun();
+    let kernel = call.fun();
     if scalar_function(kernel.name())?.as_ref() != kernel {
         return None;
     }
@@ -200,7 +210,10 @@ fn spans_of_unit(time: &TimeSteps, unit: SqlTimeUnit) -> Option<Dependence> {
 }
 
 fn follow_arithmetic(operation: &str, arguments: &[Dependence]) -> Option<Dependence> {
-    let (first, others) = arguments.split_first()?;
+    let (first, others) = match (operation, arguments) {
+        ("multiply", [factor @ Dependence::Constant(_), number]) => (number, std::slice::from_ref(factor)),
+        _ => arguments.split_first()?,
+    };
     let number = first.number()?;
     let result = match (operation, others) {
         ("value", []) => number,
@@ -218,6 +231,7 @@ fn follow_arithmetic(operation: &str, arguments: &[Dependence]) -> Option<Depend
             return number.divide_whole(*divisor)?.grain().map(Dependence::Spans);
         }
         ("subtract", [subtrahend]) => number.add(subtrahend.whole_number()?.checked_neg()?)?,
+        ("multiply", [factor]) => number.multiply(factor.whole_number()?)?,
         ("divide", [divisor]) => match divisor.whole_number() {
             Some(divisor) => number.divide(divisor)?,
             None => number.divide_by_fraction(divisor.fraction()?)?,
@@ -304,6 +318,7 @@ impl TimeNumber {
             valid,
             is_float: false,
             is_quotient: false,
+            is_rounded_product: false,
             is_of_minute: false,
         }
     }
@@ -334,7 +349,7 @@ impl TimeNumber {
     }
 
     fn cast_to(&self, target: &DataType) -> Option<Self> {
-        let is_whole = self.step == self.unit;
+        let is_whole = self.step % self.unit == 0;
         match target {
             DataType::Float64 if is_whole => self.to_float(),
             _ if self.is_float || self.is_quotient => None,
@@ -351,13 +366,27 @@ impl TimeNumber {
     }
 
     fn add(&self, addend: i64) -> Option<Self> {
-        if self.is_of_minute {
+        let amount = addend.checked_mul(self.unit)?;
+        if self.is_of_minute || self.is_rounded_product || amount % self.step != 0 {
             return None;
         }
 
         let operand = if self.is_float || self.is_quotient { self.without_long_values()? } else { self.clone() };
-        let sum = Self { shift: addend.checked_mul(self.unit)?.checked_add(self.shift)?, ..operand };
+        let sum = Self { shift: amount.checked_add(self.shift)?, ..operand };
         if self.is_float { sum.without_long_values() } else { Some(sum) }
+    }
+
+    /// Changes to a finer unit, as from seconds to milliseconds.
+    fn multiply(&self, factor: i64) -> Option<Self> {
+        if !self.clock.is_timestamp() || self.is_quotient || factor < 2 || self.unit % factor != 0 {
+            return None;
+        }
+
+        // Only a double of seconds has the spare digits for a product and a quotient.
+        if self.is_float && self.unit != US_PER_SECOND {
+            return None;
+        }
+        Some(Self { unit: self.unit / factor, is_rounded_product: self.is_float, ..self.clone() })
     }
 
     fn divide(&self, divisor: i64) -> Option<Self> {
@@ -400,9 +429,12 @@ impl TimeNumber {
         if self.is_of_minute && (amount != 0 || US_PER_MINUTE % self.unit != 0) {
             return None;
         }
+        if self.unit % self.step != 0 || self.is_rounded_product && self.unit % US_PER_SECOND != 0 {
+            return None;
+        }
 
         let rounded = Self { shift: self.shift.checked_add(amount)?, step: self.unit, ..self.clone() };
-        Some(Self { is_quotient: false, ..rounded })
+        Some(Self { is_quotient: false, is_rounded_product: false, ..rounded })
     }
 
     /// Keeps the times for which the number is not negative. Below zero, a dropped fraction rounds up.

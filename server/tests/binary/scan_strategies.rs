@@ -149,6 +149,12 @@ const QUERIES: &[(&str, &str)] = &[
     ("SELECT floor(date_part('epoch', time) / 600) * 600, sum(n) FROM m GROUP BY 1 ORDER BY 1", "Bucket Scan"),
     ("SELECT extract(epoch FROM time)::bigint / 900, device, max(n) FROM m GROUP BY 1, 2 ORDER BY 1, 2", "Bucket Scan"),
     ("SELECT to_timestamp(ceil((extract(epoch FROM time) + 60) / 600.0)) FROM m GROUP BY 1 ORDER BY 1", "Bucket Scan"),
+    (
+        "SELECT floor(extract(epoch FROM time) * 1000 / 60000) * 60000, sum(n) FROM m GROUP BY 1 ORDER BY 1",
+        "Bucket Scan",
+    ),
+    ("SELECT floor(1000 * date_part('epoch', time) / 60000), sum(n) FROM m GROUP BY 1 ORDER BY 1", "Bucket Scan"),
+    ("SELECT (extract(epoch FROM time) * 1000)::bigint / 60000, sum(n) FROM m GROUP BY 1 ORDER BY 1", "Bucket Scan"),
     ("SELECT floor(extract(epoch FROM time) / 0.2) * 0.2, sum(n) FROM m GROUP BY 1 ORDER BY 1", "Bucket Scan"),
     (
         "SELECT date_trunc('minute', time) + interval '30 s' * floor(extract(second FROM time) / 30), sum(n) FROM m \

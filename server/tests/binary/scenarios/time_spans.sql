@@ -72,6 +72,39 @@ SELECT md5(string_agg(concat_ws(' ', k, n, s), ',' ORDER BY k::text COLLATE "C")
   SELECT round(extract(epoch FROM time) / 0.5) AS k, count(*) AS n, sum(v) AS s FROM m GROUP BY 1) g;
 SELECT md5(string_agg(concat_ws(' ', k, n, s), ',' ORDER BY k::text COLLATE "C")), count(*) FROM (
   SELECT floor(date_part('epoch', time) / 0.1) AS k, count(*) AS n, sum(v) AS s FROM m GROUP BY 1) g;
+-- Milliseconds and microseconds. A double of them is exact only at whole seconds.
+SELECT md5(string_agg(concat_ws(' ', k, n, s), ',' ORDER BY k::text COLLATE "C")), count(*) FROM (
+  SELECT floor(extract(epoch FROM time) * 1000 / 600000) * 600000 AS k, count(*) AS n, sum(v) AS s FROM m GROUP BY 1) g;
+SELECT md5(string_agg(concat_ws(' ', k, n, s), ',' ORDER BY k::text COLLATE "C")), count(*) FROM (
+  SELECT floor(1000 * extract(epoch FROM time) / 250) * 250 AS k, count(*) AS n, sum(v) AS s FROM m GROUP BY 1) g;
+SELECT md5(string_agg(concat_ws(' ', k, n, s), ',' ORDER BY k::text COLLATE "C")), count(*) FROM (
+  SELECT ceil((extract(epoch FROM time) * 1000.0 + 250) / 500) AS k, count(*) AS n, sum(v) AS s FROM m GROUP BY 1) g;
+SELECT md5(string_agg(concat_ws(' ', k, n, s), ',' ORDER BY k::text COLLATE "C")), count(*) FROM (
+  SELECT (extract(epoch FROM time) * 1000)::bigint / 300000 AS k, count(*) AS n, sum(v) AS s FROM m GROUP BY 1) g;
+SELECT md5(string_agg(concat_ws(' ', k, n, s), ',' ORDER BY k::text COLLATE "C")), count(*) FROM (
+  SELECT floor(extract(epoch FROM time) * 1000)::bigint / 300000 AS k, count(*) AS n, sum(v) AS s FROM m GROUP BY 1) g;
+SELECT md5(string_agg(concat_ws(' ', k, n, s), ',' ORDER BY k::text COLLATE "C")), count(*) FROM (
+  SELECT (extract(epoch FROM time) * 1000000)::bigint / 300000000 AS k, count(*) AS n, sum(v) AS s FROM m GROUP BY 1) g;
+SELECT md5(string_agg(concat_ws(' ', k, n, s), ',' ORDER BY k::text COLLATE "C")), count(*) FROM (
+  SELECT extract(epoch FROM time)::bigint * 1000 / 300000 AS k, count(*) AS n, sum(v) AS s FROM m GROUP BY 1) g;
+SELECT md5(string_agg(concat_ws(' ', k, n, s), ',' ORDER BY k::text COLLATE "C")), count(*) FROM (
+  SELECT (extract(epoch FROM time)::bigint * 1000 + 500) / 1500 AS k, count(*) AS n, sum(v) AS s FROM m GROUP BY 1) g;
+SELECT md5(string_agg(concat_ws(' ', k, n, s), ',' ORDER BY k::text COLLATE "C")), count(*) FROM (
+  SELECT extract(epoch FROM time) * 1000 - extract(epoch FROM time) * 1000 % 300000 AS k, count(*) AS n, sum(v) AS s FROM m GROUP BY 1) g;
+SELECT md5(string_agg(concat_ws(' ', k, n, s), ',' ORDER BY k::text COLLATE "C")), count(*) FROM (
+  SELECT floor((extract(epoch FROM time) * 1000)::float8 / 250) AS k, count(*) AS n, sum(v) AS s FROM m GROUP BY 1) g;
+SELECT md5(string_agg(concat_ws(' ', k, n, s), ',' ORDER BY k::text COLLATE "C")), count(*) FROM (
+  SELECT (extract(epoch FROM time) / 300)::bigint AS k, count(*) AS n, sum(v) AS s FROM m GROUP BY 1) g;
+SELECT md5(string_agg(concat_ws(' ', k, n, s), ',' ORDER BY k::text COLLATE "C")), count(*) FROM (
+  SELECT floor(date_part('epoch', time) * 1000 / 300000) AS k, count(*) AS n, sum(v) AS s FROM m GROUP BY 1) g;
+SELECT md5(string_agg(concat_ws(' ', k, n, s), ',' ORDER BY k::text COLLATE "C")), count(*) FROM (
+  SELECT ceil(date_part('epoch', time) * 1000 / 300000) + 0 AS k, count(*) AS n, sum(v) AS s FROM m GROUP BY 1) g;
+SELECT md5(string_agg(concat_ws(' ', k, n, s), ',' ORDER BY k::text COLLATE "C")), count(*) FROM (
+  SELECT floor(date_part('epoch', time) * 1000 / 1) AS k, count(*) AS n, sum(v) AS s FROM m GROUP BY 1) g;
+SELECT md5(string_agg(concat_ws(' ', k, n, s), ',' ORDER BY k::text COLLATE "C")), count(*) FROM (
+  SELECT floor((floor(extract(epoch FROM time) / 600) * 600 + 300) / 900) AS k, count(*) AS n, sum(v) AS s FROM m GROUP BY 1) g;
+SELECT md5(string_agg(concat_ws(' ', k, n, s), ',' ORDER BY k::text COLLATE "C")), count(*) FROM (
+  SELECT floor(extract(epoch FROM time) * 7 / 600) AS k, count(*) AS n, sum(v) AS s FROM m GROUP BY 1) g;
 -- Only the times before the end of a span round up to minus zero.
 SELECT count(*) FILTER (WHERE k = '0'), count(*) FILTER (WHERE k = '-0') FROM (
   SELECT ceil((date_part('epoch', time) - 1711846800) / 600)::text AS k FROM m
