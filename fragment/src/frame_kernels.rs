@@ -14,6 +14,7 @@ use datafusion::physical_plan::WindowExpr;
 use meridian_hyperfunctions::{FramedAggregate, RunningAggregate};
 
 use crate::frame_edges::{FrameEdges, has_time_offset};
+use crate::frame_picks::FramePick;
 use crate::frameless::{Ranking, plain_call, shift_of, shift_values};
 use crate::frames::{FramedFunction, key_type_of, unfiltered_aggregate};
 use crate::window_memory::{FRAME_ROWS, GROWING_ROWS, compute_each, has_any_size};
@@ -37,8 +38,9 @@ enum StreamKernel {
     Ranking(Ranking),
     /// The value that lies so many rows further on.
     Shifting(isize),
+    Taking(FramePick),
     Accumulated(Box<FrameAccumulation>),
-    /// A function that picks a row of each frame.
+    /// Any other function that picks a row of each frame.
     Picking(Arc<dyn StandardWindowFunctionExpr>),
     /// A function that takes the frames of a whole partition at once.
     OfPartition(Arc<dyn StandardWindowFunctionExpr>),
@@ -77,8 +79,8 @@ impl StreamedFunction {
     }
 
     fn works_on_vectors(&self) -> bool {
-        use StreamKernel::{Moving, Ranking, Running, Shifting};
-        matches!(self.framed, Some((_, Moving(_) | Running(_) | Ranking(_) | Shifting(_))))
+        use StreamKernel::{Moving, Ranking, Running, Shifting, Taking};
+        matches!(self.framed, Some((_, Moving(_) | Running(_) | Ranking(_) | Shifting(_) | Taking(_))))
     }
 
     fn new(function: &Arc<dyn WindowExpr>, input: &Schema) -> Self {
@@ -138,6 +140,7 @@ impl StreamedFunction {
                 ranking.advance(&self.function.order_by_columns(rows)?, partitions, ready)?
             }
             StreamKernel::Shifting(shift) => shift_values(&values[0], *shift, partitions, ready)?,
+            StreamKernel::Taking(pick) => pick.advance(&values[0], frames)?,
             StreamKernel::Accumulated(_) => return Ok(ReadyResults::Arguments(values)),
             StreamKernel::Picking(function) => function.create_evaluator()?.evaluate_ranges(&values, frames)?,
             StreamKernel::OfPartition(function) => {
@@ -173,14 +176,15 @@ impl StreamedFunction {
 
     /// The first row that a later frame may need.
     pub(crate) fn first_needed(&self) -> usize {
-        match &self.framed {
-            None => usize::MAX,
-            // One row stays, by which the state knows that its partition goes on.
-            Some((edges, StreamKernel::Accumulated(_) | StreamKernel::Running(_))) if !edges.has_moving_start() => {
-                self.last.start.max(self.last.end.saturating_sub(1))
-            }
-            Some(_) => self.last.start,
-        }
+        let needs_start = match &self.framed {
+            None => return usize::MAX,
+            Some((edges, StreamKernel::Accumulated(_) | StreamKernel::Running(_))) => edges.has_moving_start(),
+            Some((_, StreamKernel::Taking(pick))) => pick.needs_start(),
+            Some(_) => true,
+        };
+
+        // One row stays, by which the state knows that its partition goes on.
+        if needs_start { self.last.start } else { self.last.start.max(self.last.end.saturating_sub(1)) }
     }
 
     /// Notes that the stream has dropped its first rows.
@@ -213,12 +217,14 @@ impl StreamKernel {
             return Some((edges, Self::Running(Box::new(RunningAggregate::new(aggregate)))));
         }
 
-        let call = plain_call(function);
-        if let Some(ranking) = call.and_then(Ranking::of) {
+        if let Some(ranking) = plain_call(function).and_then(Ranking::of) {
             return Some((FrameEdges::up_to(0), Self::Ranking(ranking)));
         }
-        if let Some(shift) = call.and_then(shift_of) {
+        if let Some(shift) = plain_call(function).and_then(shift_of) {
             return Some((FrameEdges::up_to(shift), Self::Shifting(shift)));
+        }
+        if let Some((edges, pick)) = FramePick::of(function, input) {
+            return Some((edges, Self::Taking(pick)));
         }
 
         let edges = FrameEdges::of(function.get_window_frame(), key_type_of(function, input).as_ref())?;

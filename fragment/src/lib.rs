@@ -45,6 +45,7 @@ mod frame_edges;
 mod frames;
 mod frameless;
 mod window_memory;
+mod frame_picks;
 mod frame_kernels;
 mod frame_stream;
 mod windows;

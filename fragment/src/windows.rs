@@ -28,7 +28,9 @@ use futures::stream::{self, BoxStream};
 use futures::{Stream, StreamExt, TryStreamExt};
 use meridian_proto::rows::batch_bytes;
 
+use crate::frame_edges::FrameEdges;
 use crate::frame_kernels::StreamedFunction;
+use crate::frame_picks::FramePick;
 use crate::frame_stream::FrameStream;
 use crate::frames::FramedFunction;
 use crate::operator_methods;
@@ -222,6 +224,7 @@ struct Partitions {
 struct PartitionFunction {
     general: Arc<dyn WindowExpr>,
     framed: Option<FramedFunction>,
+    picked: Option<(FrameEdges, FramePick)>,
 }
 
 impl PartitionFunction {
@@ -230,6 +233,7 @@ impl PartitionFunction {
         let function = |general: &Arc<dyn WindowExpr>| Self {
             general: Arc::clone(general),
             framed: FramedFunction::of(general.as_ref(), &schema),
+            picked: FramePick::of(general.as_ref(), &schema),
         };
         functions.iter().map(function).collect()
     }
@@ -314,9 +318,13 @@ impl Partitions {
         for (function, field) in self.functions.iter().zip(&self.schema.fields()[rows.num_columns()..]) {
             reserve(&self.memory, bytes + rows.num_rows() * field.data_type().primitive_width().unwrap_or(8))?;
             let general = function.general.as_ref();
-            let results = match &function.framed {
-                Some(framed) => framed.compute(general, &rows, &partitions)?,
-                None => compute_each(general, &rows, &partitions, &|more| {
+            let results = match (&function.framed, &function.picked) {
+                (Some(framed), _) => framed.compute(general, &rows, &partitions)?,
+                (None, Some((edges, pick))) => {
+                    let frames = edges.locate(&general.order_by_columns(&rows)?, &partitions)?;
+                    pick.compute(&general.evaluate_args(&rows)?[0], &frames)?
+                }
+                (None, None) => compute_each(general, &rows, &partitions, &|more| {
                     reserve(&self.memory, bytes.saturating_add(more))
                 })?,
             };
