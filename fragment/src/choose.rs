@@ -16,7 +16,7 @@ use meridian_proto::SqlType;
 
 use crate::bound::{ScanBound, exact_bound_of};
 use crate::buckets::over_buckets;
-use crate::first_rows::FirstRowsExec;
+use crate::first_rows::{FirstRowsExec, RankingKind};
 use crate::metadata::{MetadataAggregateExec, fact_of};
 use crate::scan_strategy::{ScanStrategy, SeriesEndSelection, SeriesEndsQuery, SeriesOrder};
 use crate::sorted::over_sorted;
@@ -126,7 +126,13 @@ fn series_of_first_rows(
     let time = time_of(trace, order)?;
     let group = group_of(node.keys(), trace)?;
     let needs = needs_of_first(node.order(), false, trace, &group, time)?;
-    if node.count() > SeriesEndSelection::ROWS_MAX {
+    // A search counts rows, and adds only those that share a time with them. Without an order, all rows are peers.
+    let finds_all = match node.ranking() {
+        RankingKind::RowNumber => true,
+        RankingKind::Rank => needs != NeededRow::AnyRow,
+        RankingKind::DenseRank => false,
+    };
+    if !finds_all || node.count() > SeriesEndSelection::ROWS_MAX {
         return None;
     }
 

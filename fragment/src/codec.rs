@@ -41,7 +41,7 @@ use crate::broadcast::BroadcastJoinExec;
 use crate::broadcast_hash::BroadcastHashJoinExec;
 use crate::buckets::BucketAggregateExec;
 use crate::each_slot::EachSlotExec;
-use crate::first_rows::{FirstRowsExec, FirstRowsMode, KeySort};
+use crate::first_rows::{FirstRowsExec, FirstRowsMode, KeySort, RankingKind};
 use crate::functions;
 use crate::gap_fill::GapFillExec;
 use crate::gap_fill::message::GapFillMessage;
@@ -500,7 +500,12 @@ struct First {
     sorted_by: Vec<FirstSort>,
     #[prost(uint32, tag = "5")]
     count: u32,
+    /// Position in [`RANKINGS`].
+    #[prost(uint32, tag = "6")]
+    ranking: u32,
 }
+
+const RANKINGS: [RankingKind; 3] = [RankingKind::RowNumber, RankingKind::Rank, RankingKind::DenseRank];
 
 #[derive(Clone, Copy, PartialEq, prost::Message)]
 struct FirstSort {
@@ -546,6 +551,7 @@ impl First {
             order: serialize_physical_sort_exprs(node.order().to_vec(), codec, converter)?,
             sorted_by: node.sorted_by().iter().map(FirstSort::try_from).collect::<Result<_>>()?,
             count: narrow(node.count())?,
+            ranking: narrow(RANKINGS.iter().take_while(|ranking| **ranking != node.ranking()).count())?,
         };
         bytes.push(FIRST);
         let encoded = first.encode_to_vec();
@@ -570,7 +576,12 @@ impl First {
         let order = parse_physical_sort_exprs(&first.order, context, &schema, converter)?;
         let mode = if first.is_part { FirstRowsMode::Part } else { FirstRowsMode::Whole };
         let sorted_by = first.sorted_by.into_iter().map(KeySort::from).collect();
-        FirstRowsExec::try_new(mode, keys, order, Arc::clone(input))?.sorted(sorted_by)?.keeping(first.count as usize)
+        let Some(ranking) = RANKINGS.get(first.ranking as usize) else {
+            return plan_err!("first rows have the unknown ranking {}", first.ranking);
+        };
+
+        let rows = FirstRowsExec::try_new(mode, keys, order, Arc::clone(input))?;
+        rows.sorted(sorted_by)?.keeping(first.count as usize, *ranking)
     }
 }
 

@@ -1,6 +1,6 @@
 //! Returns one row per key, the first one in an order. Rows leave as they came in, so that the same operator serves a
 //! shard's part and the whole: the first row of all is among the first rows of the parts. A part may also keep the
-//! first several rows of each key.
+//! first several rows of each key, or all rows of its first ranks.
 
 mod buffer;
 mod leading;
@@ -28,6 +28,7 @@ use futures::{StreamExt, stream};
 
 use self::buffer::{FirstRowsBuffer, FirstRowsOutput};
 use self::leading::LeadingRowsBuffer;
+pub use self::leading::RankingKind;
 use self::sorting::{firsts_by_sorting, nothing};
 use crate::operator_methods;
 use crate::pipeline::execute_input;
@@ -62,8 +63,9 @@ pub struct FirstRowsExec {
     order: Vec<PhysicalSortExpr>,
     /// The order of the output by keys; empty for any order.
     sorted_by: Vec<KeySort>,
-    /// Number of rows that are kept of each key.
+    /// The greatest number that `ranking` gives to a kept row.
     count: usize,
+    ranking: RankingKind,
     properties: Arc<PlanProperties>,
     metrics: ExecutionPlanMetricsSet,
 }
@@ -98,20 +100,30 @@ impl FirstRowsExec {
         )
         .with_scheduling_type(SchedulingType::Cooperative);
         let (properties, metrics) = (Arc::new(properties), ExecutionPlanMetricsSet::new());
-        Ok(Self { input, mode, keys, order, sorted_by: Vec::new(), count: 1, properties, metrics })
+        let ranking = RankingKind::RowNumber;
+        Ok(Self { input, mode, keys, order, sorted_by: Vec::new(), count: 1, ranking, properties, metrics })
     }
 
-    /// The same operator, which keeps so many rows of each key. Only a part can keep several.
-    pub fn keeping(self, count: usize) -> Result<Self> {
-        if count == 0 || count > 1 && self.mode == FirstRowsMode::Whole {
+    /// The same operator, which keeps the rows of each key that are numbered up to `count`. Only a part keeps several.
+    pub fn keeping(self, count: usize, ranking: RankingKind) -> Result<Self> {
+        let keeps_several = count > 1 || ranking != RankingKind::RowNumber;
+        if count == 0 || keeps_several && self.mode == FirstRowsMode::Whole {
             return plan_err!("first rows cannot keep {count} rows of each key");
         }
-        Ok(Self { count, ..self })
+
+        // Both kinds of ranks give 1 to the same rows.
+        let ranking = if count == 1 && ranking == RankingKind::DenseRank { RankingKind::Rank } else { ranking };
+        Ok(Self { count, ranking, ..self })
     }
 
     #[must_use]
     pub fn count(&self) -> usize {
         self.count
+    }
+
+    #[must_use]
+    pub fn ranking(&self) -> RankingKind {
+        self.ranking
     }
 
     /// The same operator, with its output sorted by keys.
@@ -173,9 +185,11 @@ enum KeptRows {
 impl KeptRows {
     fn try_new(operator: &FirstRowsExec) -> Result<Self> {
         let (schema, keys, order) = (operator.schema(), operator.keys.clone(), operator.order.clone());
-        match operator.count {
-            1 => FirstRowsBuffer::try_new(schema, keys, order, operator.sorted_by.clone()).map(Self::One),
-            count => LeadingRowsBuffer::try_new(schema, keys, order, count).map(Self::Several),
+        match (operator.count, operator.ranking) {
+            (1, RankingKind::RowNumber) => {
+                FirstRowsBuffer::try_new(schema, keys, order, operator.sorted_by.clone()).map(Self::One)
+            }
+            (count, ranking) => LeadingRowsBuffer::try_new(schema, keys, order, count, ranking).map(Self::Several),
         }
     }
 
@@ -306,6 +320,9 @@ impl DisplayAs for FirstRowsExec {
         if self.count > 1 {
             write!(f, ", rows={}", self.count)?;
         }
+        if self.ranking != RankingKind::RowNumber {
+            write!(f, ", ranking={:?}", self.ranking)?;
+        }
         let sort = |sort: &KeySort| format!("{} {}", self.keys[sort.key], sort.options);
         let sorted: Vec<String> = self.sorted_by.iter().map(sort).collect();
         if sorted.is_empty() { Ok(()) } else { write!(f, ", sorted=[{}]", sorted.join(", ")) }
@@ -348,7 +365,7 @@ impl ExecutionPlan for FirstRowsExec {
             return internal_err!("first rows of one input");
         };
         let first = Self::try_new(self.mode, self.keys.clone(), self.order.clone(), input)?;
-        Ok(Arc::new(first.sorted(self.sorted_by.clone())?.keeping(self.count)?))
+        Ok(Arc::new(first.sorted(self.sorted_by.clone())?.keeping(self.count, self.ranking)?))
     }
 
     fn execute(&self, partition: usize, context: Arc<TaskContext>) -> Result<SendableRecordBatchStream> {

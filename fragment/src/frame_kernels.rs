@@ -15,7 +15,7 @@ use meridian_hyperfunctions::{FramedAggregate, RunningAggregate};
 
 use crate::frame_edges::{FrameEdges, has_time_offset};
 use crate::frame_picks::FramePick;
-use crate::frameless::{Ranking, plain_call, shift_of, shift_values};
+use crate::frameless::{Ranking, plain_call, ranking_kind_of, shift_of, shift_values};
 use crate::frames::{FramedFunction, key_type_of, unfiltered_aggregate};
 use crate::window_memory::{FRAME_ROWS, GROWING_ROWS, compute_each, has_any_size};
 
@@ -217,8 +217,8 @@ impl StreamKernel {
             return Some((edges, Self::Running(Box::new(RunningAggregate::new(aggregate)))));
         }
 
-        if let Some(ranking) = plain_call(function).and_then(Ranking::of) {
-            return Some((FrameEdges::up_to(0), Self::Ranking(ranking)));
+        if let Some(kind) = ranking_kind_of(function) {
+            return Some((FrameEdges::up_to(0), Self::Ranking(Ranking::new(kind))));
         }
         if let Some(shift) = plain_call(function).and_then(shift_of) {
             return Some((FrameEdges::up_to(shift), Self::Shifting(shift)));

@@ -13,6 +13,7 @@ use datafusion::physical_expr::window::StandardWindowExpr;
 use datafusion::physical_plan::WindowExpr;
 use datafusion::physical_plan::windows::WindowUDFExpr;
 
+use crate::first_rows::RankingKind;
 use crate::functions::is_known_window;
 
 type Rows = Range<usize>;
@@ -24,13 +25,6 @@ pub(crate) struct Ranking {
     rank: u64,
 }
 
-#[derive(Clone, Copy, PartialEq, Eq)]
-enum RankingKind {
-    RowNumber,
-    Rank,
-    DenseRank,
-}
-
 /// The call of a built-in window function that is not reversed, and respects NULL.
 pub(crate) fn plain_call(function: &dyn WindowExpr) -> Option<&WindowUDFExpr> {
     let standard = function.as_any().downcast_ref::<StandardWindowExpr>()?;
@@ -38,15 +32,20 @@ pub(crate) fn plain_call(function: &dyn WindowExpr) -> Option<&WindowUDFExpr> {
     (is_known_window(call.fun()) && !call.is_reversed() && !call.ignore_nulls()).then_some(call)
 }
 
+/// `None` unless the function numbers the rows of its partitions.
+#[must_use]
+pub fn ranking_kind_of(function: &dyn WindowExpr) -> Option<RankingKind> {
+    match plain_call(function)?.fun().name() {
+        "row_number" => Some(RankingKind::RowNumber),
+        "rank" => Some(RankingKind::Rank),
+        "dense_rank" => Some(RankingKind::DenseRank),
+        _ => None,
+    }
+}
+
 impl Ranking {
-    pub(crate) fn of(call: &WindowUDFExpr) -> Option<Self> {
-        let kind = match call.fun().name() {
-            "row_number" => RankingKind::RowNumber,
-            "rank" => RankingKind::Rank,
-            "dense_rank" => RankingKind::DenseRank,
-            _ => return None,
-        };
-        Some(Self { kind, row_number: 0, rank: 0 })
+    pub(crate) fn new(kind: RankingKind) -> Self {
+        Self { kind, row_number: 0, rank: 0 }
     }
 
     /// The results of the `ready` rows. The row before them, if there is one, was the last of the call before.

@@ -83,9 +83,10 @@ pub use codec::{decode, decode_operator, encode, encode_operator};
 pub use deferred_errors::{ErrorDeferral, is_data_exception};
 pub use distinct_groups::{finish_single_batch, finishes_buckets};
 pub use each_slot::EachSlotExec;
-pub use first_rows::{FirstRowsExec, FirstRowsMode, KeySort};
+pub use first_rows::{FirstRowsExec, FirstRowsMode, KeySort, RankingKind};
 pub use fit_numeric::FIT_NUMERIC;
 pub use frame_edges::{FrameEdges, ZonedOffset, has_time_offset};
+pub use frameless::ranking_kind_of;
 pub use functions::{find_aggregate, is_known_aggregate, is_known_scalar};
 pub use key_filter::KeyFilter;
 pub use largest::{EndableWork, end_largest};
@@ -103,8 +104,8 @@ pub use scan_strategy::{
     TimeGrid,
 };
 pub use schemas::{decode_schema, encode_schema};
-pub use series_join::{FragmentRewrite, NarrowFn, PartnerChoice, SeriesCondition, SeriesJoinExec, TimeEdge};
-pub use series_join::{is_series_key, is_series_time};
+pub use series_join::{FragmentRewrite, NarrowFn, PartnerChoice, PartnerCount, SeriesCondition, SeriesJoinExec};
+pub use series_join::{TimeEdge, is_series_key, is_series_time};
 pub use shared::SharedFragment;
 pub use sorted::{sorted_groups, sorted_rows};
 pub use states_first::states_first;

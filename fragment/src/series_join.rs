@@ -1,5 +1,5 @@
 //! Joins two inputs that are sorted by series. The partners of an outer row are the inner rows of its series within a
-//! range of times, or only the first or the last of these. That covers as-of joins, range joins and joins on equal
+//! range of times, or only the first or the last few of these. That covers as-of joins, range joins and joins on equal
 //! times. The operator runs on shards and at the gateway alike, and holds one inner series at a time.
 
 mod condition;
@@ -27,7 +27,7 @@ use datafusion::physical_plan::{
 };
 use futures::TryStreamExt;
 
-pub use self::condition::{PartnerChoice, SeriesCondition, TimeEdge, is_series_key, is_series_time};
+pub use self::condition::{PartnerChoice, PartnerCount, SeriesCondition, TimeEdge, is_series_key, is_series_time};
 pub use self::narrow::{FragmentRewrite, NarrowFn};
 use self::stream::SeriesJoinStream;
 use crate::operator_methods;

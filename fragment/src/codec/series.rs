@@ -12,7 +12,7 @@ use datafusion_proto::physical_plan::{
 use datafusion_proto::protobuf::PhysicalExprNode;
 use prost::Message;
 
-use crate::series_join::{PartnerChoice, SeriesCondition, SeriesJoinExec, TimeEdge, joined_schema};
+use crate::series_join::{PartnerChoice, PartnerCount, SeriesCondition, SeriesJoinExec, TimeEdge, joined_schema};
 
 /// The first byte, which tells the kind of operator.
 pub(super) const KIND: u8 = b's';
@@ -48,6 +48,10 @@ struct Join {
     filter_columns: Vec<u64>,
     #[prost(uint64, repeated, tag = "12")]
     output: Vec<u64>,
+    #[prost(uint64, tag = "13")]
+    partner_rows: u64,
+    #[prost(bool, tag = "14")]
+    has_ties: bool,
 }
 
 pub(super) fn encode(
@@ -72,6 +76,8 @@ pub(super) fn encode(
         filter: on.filter.as_ref().map(encoded).transpose()?,
         filter_columns: on.filter_columns.iter().map(|column| *column as u64).collect(),
         output: on.output.iter().map(|column| *column as u64).collect(),
+        partner_rows: on.count.rows as u64,
+        has_ties: on.count.has_ties,
     };
     bytes.push(KIND);
     join.encode(bytes).map_err(invalid)
@@ -106,6 +112,7 @@ pub(super) fn decode(
         from: edge(&join.from, join.includes_from)?,
         to: edge(&join.to, join.includes_to)?,
         partners: *partners,
+        count: PartnerCount { rows: join.partner_rows as usize, has_ties: join.has_ties },
         filter: join.filter.as_ref().map(|filter| decoded(filter, &filtered)).transpose()?,
         filter_columns,
         output: join.output.iter().map(|column| *column as usize).collect(),

@@ -1,13 +1,14 @@
 //! The first several rows of the keys seen so far. Rows are collected while they may be among them, and thinned out
 //! whenever their number has doubled.
 
+use std::cmp::Ordering;
 use std::mem;
 use std::sync::Arc;
 
 use arrow::array::{ArrayRef, RecordBatch, UInt32Array};
 use arrow::compute::{concat_batches, take_record_batch};
 use arrow::datatypes::SchemaRef;
-use arrow::row::{OwnedRow, Rows};
+use arrow::row::{OwnedRow, Row, Rows};
 use datafusion::common::Result;
 use datafusion::physical_expr::{PhysicalExpr, PhysicalSortExpr};
 use datafusion::physical_plan::aggregates::group_values::GroupValues;
@@ -20,13 +21,22 @@ const SPARE_ROWS: usize = 8192;
 /// Approximate size of a key's bound.
 const BOUND_BYTES: usize = 64;
 
+/// The window function by which the rows of a key are numbered. A rank is the same for rows that sort alike.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum RankingKind {
+    RowNumber,
+    Rank,
+    DenseRank,
+}
+
 pub(super) struct LeadingRowsBuffer {
     schema: SchemaRef,
     keys: Vec<Arc<dyn PhysicalExpr>>,
     order: Order,
     count: usize,
+    ranking: RankingKind,
     groups: Box<dyn GroupValues>,
-    /// For each key, the rank that a row must beat. `None` while the key has fewer than `count` rows.
+    /// For each key, the sort key of its rows with the last wanted number. `None` while the key has too few rows.
     bounds: Vec<Option<OwnedRow>>,
     held: Vec<RecordBatch>,
     /// The key of each held row, as an index.
@@ -41,6 +51,7 @@ impl LeadingRowsBuffer {
         keys: Vec<Arc<dyn PhysicalExpr>>,
         order: Vec<PhysicalSortExpr>,
         count: usize,
+        ranking: RankingKind,
     ) -> Result<Self> {
         assert!(count > 0, "at least one row of each key is kept");
         Ok(Self {
@@ -49,6 +60,7 @@ impl LeadingRowsBuffer {
             schema,
             keys,
             count,
+            ranking,
             bounds: Vec::new(),
             held: Vec::new(),
             held_groups: Vec::new(),
@@ -75,10 +87,12 @@ impl LeadingRowsBuffer {
         self.bounds.resize(self.groups.len(), None);
 
         let ranks = self.order.ranks(batch)?;
+        let keeps_ties = self.ranking != RankingKind::RowNumber;
+        let is_wanted = |order: Ordering| order.is_lt() || keeps_ties && order.is_eq();
         let mut candidates = Vec::new();
         for (row, group) in group_of.into_iter().enumerate() {
             let bound = self.bounds[group].as_ref();
-            if ranks.as_ref().zip(bound).is_none_or(|(ranks, bound)| ranks.row(row) < bound.row()) {
+            if ranks.as_ref().zip(bound).is_none_or(|(ranks, bound)| is_wanted(ranks.row(row).cmp(&bound.row()))) {
                 candidates.push(row as u32);
                 self.held_groups.push(group);
             }
@@ -112,7 +126,7 @@ impl LeadingRowsBuffer {
         Ok(())
     }
 
-    /// Leaves at most `count` rows of each key, in one batch.
+    /// Leaves the rows of each key that are numbered up to `count`, in one batch.
     fn thin_out(&mut self) -> Result<()> {
         let all = concat_batches(&self.schema, &mem::take(&mut self.held))?;
         let group_of = mem::take(&mut self.held_groups);
@@ -120,15 +134,16 @@ impl LeadingRowsBuffer {
         let mut rows: Vec<u32> = (0..group_of.len() as u32).collect();
         rows.sort_by_key(|row| group_of[*row as usize]);
 
-        let mut kept = Vec::new();
+        let mut kept: Vec<u32> = Vec::new();
         for rows in rows.chunk_by_mut(|one, other| group_of[*one as usize] == group_of[*other as usize]) {
             let group = group_of[rows[0] as usize];
-            if let Some(ranks) = &ranks
-                && rows.len() >= self.count
-            {
-                self.bounds[group] = Some(select_first(rows, ranks, self.count));
+            let bound = ranks.as_ref().and_then(|ranks| self.select_bound(rows, ranks));
+            match (self.ranking, ranks.as_ref().zip(bound)) {
+                (RankingKind::RowNumber, _) => kept.extend(rows.iter().take(self.count)),
+                (_, Some((ranks, bound))) => kept.extend(rows.iter().filter(|row| ranks.row(**row as usize) <= bound)),
+                (_, None) => kept.extend_from_slice(rows),
             }
-            kept.extend(rows.iter().take(self.count));
+            self.bounds[group] = bound.map(|bound| bound.owned());
             self.held_groups.resize(kept.len(), group);
         }
 
@@ -136,10 +151,20 @@ impl LeadingRowsBuffer {
         self.held_bytes = 0;
         self.hold(&all, kept)
     }
-}
 
-/// Moves the first `count` rows to the front, and returns the rank of the last of them.
-fn select_first(rows: &mut [u32], ranks: &Rows, count: usize) -> OwnedRow {
-    let (_, last, _) = rows.select_nth_unstable_by_key(count - 1, |row| (ranks.row(*row as usize), *row));
-    ranks.row(*last as usize).owned()
+    /// Moves the first `count` rows of one key to the front, and returns its bound.
+    fn select_bound<'r>(&self, rows: &mut [u32], ranks: &'r Rows) -> Option<Row<'r>> {
+        let rank_of = |row: &u32| ranks.row(*row as usize);
+        if rows.len() < self.count {
+            return None;
+        }
+
+        if self.ranking == RankingKind::DenseRank {
+            rows.sort_by_key(rank_of);
+            let mut peers = rows.chunk_by(|one, next| rank_of(one) == rank_of(next));
+            return peers.nth(self.count - 1).map(|peers| rank_of(&peers[0]));
+        }
+        let (_, last, _) = rows.select_nth_unstable_by_key(self.count - 1, |row| (rank_of(row), *row));
+        Some(rank_of(last))
+    }
 }

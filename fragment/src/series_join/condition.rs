@@ -20,6 +20,8 @@ pub struct SeriesCondition {
     pub from: Option<TimeEdge>,
     pub to: Option<TimeEdge>,
     pub partners: PartnerChoice,
+    /// Without meaning if all rows are partners.
+    pub count: PartnerCount,
     /// A further condition on pairs, over the columns at `filter_columns`.
     pub filter: Option<Expression>,
     /// Positions among the outer columns, followed by the inner ones.
@@ -42,6 +44,18 @@ pub enum PartnerChoice {
     All,
     Earliest,
     Latest,
+}
+
+/// How many of the earliest or latest rows are partners.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
+pub struct PartnerCount {
+    pub rows: usize,
+    /// Whether the rows that share a time with these are partners too.
+    pub has_ties: bool,
+}
+
+impl PartnerCount {
+    pub const ONE: Self = Self { rows: 1, has_ties: false };
 }
 
 /// Whether the values of a type are equal exactly if they sort alike. Floats have two zeros.
@@ -76,6 +90,7 @@ impl SeriesCondition {
         }
         let width = outer.fields().len() + inner.fields().len();
         let is_valid = time.as_ref().is_none_or(is_series_time)
+            && self.count.rows > 0
             && self.filter_columns.iter().all(|column| *column < width)
             && (self.partners == PartnerChoice::All || time.is_some() && self.filter.is_none());
         if is_valid { Ok(()) } else { plan_err!("series cannot be joined by {self}") }
@@ -110,6 +125,9 @@ impl fmt::Display for SeriesCondition {
             None => terms.extend(compared(&self.from, '>').into_iter().chain(compared(&self.to, '<'))),
         }
         write!(f, "join_type={}, on=[{}]", self.kind, terms.join(", "))?;
+        if self.count != PartnerCount::ONE {
+            write!(f, ", rows={}, ties={}", self.count.rows, self.count.has_ties)?;
+        }
         match (self.partners, &self.filter) {
             (PartnerChoice::Earliest, _) => f.write_str(", earliest"),
             (PartnerChoice::Latest, _) => f.write_str(", latest"),

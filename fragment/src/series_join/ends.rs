@@ -1,4 +1,4 @@
-//! An as-of join needs only one inner row of each series from before its first outer row: the last one. A search for
+//! Of the inner rows before its first outer row, an as-of join needs only the last ones of each series. A search for
 //! the ends of series finds these, so the inner scan reads only the times of the outer rows. The same holds for the
 //! earliest partners, and the inner rows after the last outer row.
 
@@ -22,7 +22,7 @@ use super::condition::{PartnerChoice, SeriesCondition};
 use super::narrow::with_condition;
 use super::sides::{JoinKeyReader, KeyRuns};
 use crate::choose::choose_scan_strategy;
-use crate::first_rows::{FirstRowsExec, FirstRowsMode};
+use crate::first_rows::{FirstRowsExec, FirstRowsMode, RankingKind};
 use crate::scan_strategy::{ScanStrategy, SeriesOrder};
 use crate::trace::{trace, with_sorted_leaf};
 
@@ -64,7 +64,7 @@ impl InnerParts {
     }
 }
 
-/// A fragment for the nearest distant row of each series, in the order of the join. `None` unless `inner` is a sorted
+/// A fragment for the nearest distant rows of each series, in the order of the join. `None` unless `inner` is a sorted
 /// scan whose filters select only series and times, or a scan of plain rows whose table has `table_order`.
 pub(super) fn plan_ends(
     inner: &Plan,
@@ -78,7 +78,9 @@ pub(super) fn plan_ends(
     let nearest_of = |rows: Plan| -> Result<Plan> {
         let nearest = vec![PhysicalSortExpr::new(Arc::clone(time), options)];
         let series_keys = if keys.is_empty() { vec![lit(true)] } else { keys.clone() };
-        Ok(Arc::new(FirstRowsExec::try_new(FirstRowsMode::Part, series_keys, nearest, rows)?))
+        let ranking = if on.count.has_ties { RankingKind::Rank } else { RankingKind::RowNumber };
+        let first = FirstRowsExec::try_new(FirstRowsMode::Part, series_keys, nearest, rows)?;
+        Ok(Arc::new(first.keeping(on.count.rows, ranking)?))
     };
 
     let ends = match (trace.leaf.strategy(), table_order) {

@@ -13,7 +13,7 @@ use datafusion::common::{JoinType, Result, internal_err};
 use datafusion::physical_expr::PhysicalExpr;
 use meridian_proto::rows::batch_bytes;
 
-use super::condition::{PartnerChoice, SeriesCondition, TimeEdge};
+use super::condition::{PartnerChoice, PartnerCount, SeriesCondition, TimeEdge};
 
 /// Reads the keys and times of both sides.
 pub(super) struct JoinKeyReader {
@@ -137,13 +137,30 @@ impl JoinKeyReader {
             }
         }
         let needs_one = self.on.filter.is_none() && matches!(self.on.kind, JoinType::LeftSemi | JoinType::LeftAnti);
-        match self.on.partners {
-            _ if start >= end => end = start,
-            PartnerChoice::Latest => start = end - 1,
-            PartnerChoice::All if !needs_one => {}
-            PartnerChoice::All | PartnerChoice::Earliest => end = start + 1,
+        let between = series.start + start..series.start + end.max(start);
+        match (self.on.partners, &inner.times) {
+            _ if between.is_empty() => between,
+            (PartnerChoice::Earliest | PartnerChoice::Latest, Some(times)) => self.nearest(between, times),
+            _ if needs_one => between.start..between.start + 1,
+            _ => between,
         }
-        series.start + start..series.start + end
+    }
+
+    /// The earliest or the latest of some rows of one series, of which there is at least one.
+    #[inline]
+    fn nearest(&self, rows: Range<usize>, times: &[i64]) -> Range<usize> {
+        let PartnerCount { rows: count, has_ties } = self.on.count;
+        let count = count.min(rows.len());
+        let times = &times[rows.clone()];
+
+        if self.on.partners == PartnerChoice::Latest {
+            let first = times.len() - count;
+            let first = if has_ties { seek(times, first, |time| time < times[first]) } else { first };
+            rows.start + first..rows.end
+        } else {
+            let count = if has_ties { seek(times, count, |time| time <= times[count - 1]) } else { count };
+            rows.start..rows.start + count
+        }
     }
 }
 

@@ -106,7 +106,7 @@ impl<'a> CardinalityEstimator<'a> {
             true => {
                 inner_rows(outer.rows, inner.rows, &keys, usize::from(on.from.is_some()) + usize::from(on.to.is_some()))
             }
-            false => outer.rows,
+            false => outer.rows * (on.count.rows as f64).min(inner.rows.max(1.0)),
         };
         let distinct = [outer.distinct, inner.distinct].concat();
         CardinalityEstimate::new(rows, on.output.iter().map(|at| distinct[*at]))

@@ -31,6 +31,26 @@ const QUERIES: &[(&str, &str)] = &[
         "First Point Scan",
     ),
     (
+        "SELECT device, n FROM (SELECT *, rank() OVER (PARTITION BY device ORDER BY time DESC) nr FROM m) t \
+         WHERE nr <= 3 ORDER BY 1, 2",
+        "Last Point Scan",
+    ),
+    (
+        "SELECT device, n FROM (SELECT *, dense_rank() OVER (PARTITION BY device ORDER BY time) nr FROM m) t \
+         WHERE nr = 1 ORDER BY 1, 2",
+        "First Point Scan",
+    ),
+    (
+        "SELECT device, n FROM (SELECT *, dense_rank() OVER (PARTITION BY device ORDER BY value) nr FROM m) t \
+         WHERE nr <= 2 ORDER BY 1, 2",
+        "Ranks per Key: 2",
+    ),
+    (
+        "SELECT d, n FROM (VALUES ('d1', timestamptz '2024-01-02Z'), ('d5', '2024-01-01 07:00Z')) a (d, at), \
+         LATERAL (SELECT n FROM m WHERE device = d AND time <= at ORDER BY time DESC, n LIMIT 3) t ORDER BY 1, 2",
+        "Partners per Row: 3 with ties",
+    ),
+    (
         "SELECT d, n FROM unnest(ARRAY['d1', 'd5']) d, \
          LATERAL (SELECT n FROM m WHERE device = d ORDER BY time DESC, n LIMIT 10) t ORDER BY 1, 2",
         "Last Point Scan",

@@ -286,7 +286,7 @@ impl Walk {
         let schema = Arc::clone(&join.schema);
         let rows = OuterRows::new(Arc::unwrap_or_clone(join.left), &columns, is_volatile, &self.names)?;
         let rows = rows.copied_if(has_partial(&join.right))?;
-        let domain = CorrelationDomain::new(&rows, &join.right)?;
+        let domain = CorrelationDomain::new(&rows, &join.right, self.has_as_of_joins)?;
         let pushed = domain.push(&join.right)?;
         let equal = join.on.into_iter().map(|(left, right)| left.eq(right));
         let conditions = domain.matches_rows(&domain.outer_keys(), &pushed).into_iter().chain(equal).chain(join.filter);

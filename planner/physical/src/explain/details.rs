@@ -23,8 +23,8 @@ use datafusion::physical_plan::windows::{BoundedWindowAggExec, WindowAggExec, Wi
 use datafusion::physical_plan::{DisplayFormatType, ExecutionPlan, WindowExpr};
 use meridian_fragment::BroadcastHashJoinExec;
 use meridian_fragment::gap_fill::GapFillExec;
-use meridian_fragment::{FirstRowsExec, FirstRowsMode, KeySort};
-use meridian_fragment::{PartnerChoice, SeriesJoinExec, ZonedOffset};
+use meridian_fragment::{FirstRowsExec, FirstRowsMode, KeySort, RankingKind};
+use meridian_fragment::{PartnerChoice, PartnerCount, SeriesJoinExec, ZonedOffset};
 
 use super::node::{ColumnLabel, ExplainNode};
 use super::sql::{ExprPrinter, name_of, shortened, sorted};
@@ -119,8 +119,11 @@ fn first_rows(first: &FirstRowsExec, sql: &ExprPrinter<'_>) -> ExplainNode {
     }
     node.add("Key", sql.list(first.keys()));
     node.add("First by", sql.order(first.order()));
-    if first.count() > 1 {
-        node.add("Rows per Key", first.count().to_string());
+    match first.ranking() {
+        RankingKind::RowNumber if first.count() == 1 => {}
+        RankingKind::RowNumber => node.add("Rows per Key", first.count().to_string()),
+        RankingKind::Rank => node.add("Rows per Key", format!("{} with ties", first.count())),
+        RankingKind::DenseRank => node.add("Ranks per Key", first.count().to_string()),
     }
     let sort = |sort: &KeySort| sorted(sql.expr(&first.keys()[sort.key]), sort.options);
     node.add("Sort Key", first.sorted_by().iter().map(sort).collect::<Vec<_>>());
@@ -290,6 +293,10 @@ fn series_join(plan: &Plan, sql: &ExprPrinter<'_>) -> Option<(ExplainNode, Vec<S
             PartnerChoice::Latest => "latest",
         },
     );
+    if on.count != PartnerCount::ONE {
+        let ties = if on.count.has_ties { " with ties" } else { "" };
+        node.add("Partners per Row", format!("{}{ties}", on.count.rows));
+    }
     Some((node, picked(label_strings(&all), Some(&on.output))))
 }
 

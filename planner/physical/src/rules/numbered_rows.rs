@@ -1,23 +1,22 @@
-//! Lets the shards drop the rows that a condition such as `row_number() OVER (PARTITION BY ...) <= 10` rejects. A
-//! LATERAL subquery with a LIMIT is planned like that, too. The window and its filter stay, and get few rows.
+//! Lets the shards drop the rows that a condition such as `row_number() OVER (PARTITION BY ...) <= 10` rejects, or
+//! the same for a rank. A LATERAL subquery with a LIMIT is planned like that, too. The window and its filter stay, and
+//! get few rows.
 
 use std::sync::Arc;
 
 use arrow::datatypes::DataType;
 use datafusion::common::tree_node::{Transformed, TransformedResult};
 use datafusion::common::{Result, ScalarValue};
-use datafusion::functions_window::row_number::row_number_udwf;
 use datafusion::logical_expr::Operator;
 use datafusion::physical_expr::expressions::{BinaryExpr, CastExpr, Literal};
-use datafusion::physical_expr::window::StandardWindowExpr;
 use datafusion::physical_expr::{PhysicalExpr, split_conjunction};
 use datafusion::physical_plan::filter::FilterExec;
 use datafusion::physical_plan::projection::ProjectionExec;
 use datafusion::physical_plan::sorts::sort::SortExec;
-use datafusion::physical_plan::windows::{BoundedWindowAggExec, WindowUDFExpr};
+use datafusion::physical_plan::windows::BoundedWindowAggExec;
 use datafusion::physical_plan::{ChildrenPropertiesMode, ExecutionPlan, ExecutionPlanProperties, WindowExpr};
 use meridian_fragment::join::substituted;
-use meridian_fragment::{EachSlotExec, FirstRowsExec, FirstRowsMode, TreeWalk};
+use meridian_fragment::{EachSlotExec, FirstRowsExec, FirstRowsMode, RankingKind, TreeWalk, ranking_kind_of};
 
 use super::push_down::{TOP_ROWS_MAX, absorbed};
 use super::scan_strategy::order_of;
@@ -56,19 +55,17 @@ fn thin_window(plan: &Plan, condition: &Arc<dyn PhysicalExpr>) -> Result<Option<
 
     let Some(window) = plan.downcast_ref::<BoundedWindowAggExec>() else { return Ok(None) };
     let [function] = window.window_expr() else { return Ok(None) };
-    if !is_row_number(function.as_ref()) {
-        return Ok(None);
-    }
+    let Some(ranking) = ranking_kind_of(function.as_ref()) else { return Ok(None) };
 
     let position = window.input().schema().fields().len();
     let limits = split_conjunction(condition).into_iter().filter_map(|term| limit_of(term, position));
     let Some(count) = limits.min().filter(|count| (1..=TOP_ROWS_MAX).contains(count)) else { return Ok(None) };
-    thin_scan(window.input(), function.as_ref(), count)?.map(|input| over(plan, input)).transpose()
+    thin_scan(window.input(), function.as_ref(), count, ranking)?.map(|input| over(plan, input)).transpose()
 }
 
-fn thin_scan(plan: &Plan, function: &dyn WindowExpr, count: usize) -> Result<Option<Plan>> {
+fn thin_scan(plan: &Plan, function: &dyn WindowExpr, count: usize, ranking: RankingKind) -> Result<Option<Plan>> {
     if let Some(input) = rearranged_input(plan) {
-        return thin_scan(input, function, count)?.map(|input| over(plan, input)).transpose();
+        return thin_scan(input, function, count, ranking)?.map(|input| over(plan, input)).transpose();
     }
     let Some(scan) = plan.downcast_ref::<RemoteScanExec>() else { return Ok(None) };
     if !scan.uses_scan_strategies() || is_partitioned_by_time(scan, function) {
@@ -85,7 +82,12 @@ fn thin_scan(plan: &Plan, function: &dyn WindowExpr, count: usize) -> Result<Opt
 
     let (keys, order) = (function.partition_by().to_vec(), function.order_by().to_vec());
     let Ok(first) = FirstRowsExec::try_new(FirstRowsMode::Part, keys, order, rows) else { return Ok(None) };
-    let first: Plan = Arc::new(first.keeping(count)?);
+    // Without an order, all rows of a partition have the first rank.
+    if ranking != RankingKind::RowNumber && first.order().is_empty() {
+        return Ok(None);
+    }
+
+    let first: Plan = Arc::new(first.keeping(count, ranking)?);
     let Some(thinned) = absorbed(&first, &scan, ChildrenPropertiesMode::Recompute)? else { return Ok(None) };
 
     Ok(Some(match plan.output_ordering() {
@@ -108,12 +110,6 @@ fn rearranged_input(plan: &Plan) -> Option<&Plan> {
         [input] if (is_sort || facts_of(plan.as_ref()).is_exchange) && plan.fetch().is_none() => Some(input),
         _ => None,
     }
-}
-
-fn is_row_number(function: &dyn WindowExpr) -> bool {
-    let Some(standard) = function.as_any().downcast_ref::<StandardWindowExpr>() else { return false };
-    let call = standard.get_standard_func_expr().as_any().downcast_ref::<WindowUDFExpr>();
-    call.is_some_and(|call| *call.fun() == row_number_udwf())
 }
 
 /// The greatest number in the column at `position` that meets a term.

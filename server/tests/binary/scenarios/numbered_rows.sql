@@ -43,3 +43,35 @@ SELECT md5(string_agg(concat_ws(' ', device, n, r), ',' ORDER BY device, n, r)),
   SELECT *, row_number() OVER (PARTITION BY device ORDER BY time DESC, n) r FROM m) w WHERE r <= 30;
 SELECT md5(string_agg(concat_ws(' ', device, n, r), ',' ORDER BY device, n, r)), count(*) FROM (
   SELECT *, row_number() OVER (PARTITION BY device ORDER BY time, n) r FROM m) w WHERE r <= 3;
+-- Ranks keep all ties, also those of NULL, of both zeros and of numerics with several scales.
+INSERT INTO m SELECT '2024-04-03Z', 0, 6000 + n, CASE n % 2 WHEN 0 THEN '-0'::float8 ELSE 0 END, 2, 9 FROM generate_series(1, 20000) n;
+SELECT md5(string_agg(concat_ws(' ', device, n, r), ',' ORDER BY device, n, r)), count(*) FROM (
+  SELECT *, rank() OVER (PARTITION BY device ORDER BY time DESC) r FROM m) w WHERE r = 1;
+SELECT md5(string_agg(concat_ws(' ', device, n, r), ',' ORDER BY device, n, r)), count(*) FROM (
+  SELECT *, dense_rank() OVER (PARTITION BY device ORDER BY time) r FROM m) w WHERE r = 1;
+SELECT md5(string_agg(concat_ws(' ', device, n, r), ',' ORDER BY device, n, r)), count(*) FROM (
+  SELECT *, rank() OVER (PARTITION BY device ORDER BY time DESC) r FROM m) w WHERE r <= 3;
+SELECT md5(string_agg(concat_ws(' ', device, n, r), ',' ORDER BY device, n, r)), count(*) FROM (
+  SELECT *, rank() OVER (PARTITION BY device ORDER BY time) r FROM m) w WHERE r < 6;
+SELECT md5(string_agg(concat_ws(' ', device, n, r), ',' ORDER BY device, n, r)), count(*) FROM (
+  SELECT *, rank() OVER (PARTITION BY device ORDER BY time) r FROM m) w WHERE r = 2;
+SELECT md5(string_agg(concat_ws(' ', device, n, r), ',' ORDER BY device, n, r)), count(*) FROM (
+  SELECT *, dense_rank() OVER (PARTITION BY device ORDER BY time DESC) r FROM m) w WHERE r <= 4;
+SELECT md5(string_agg(concat_ws(' ', device, n, r), ',' ORDER BY device, n, r)), count(*) FROM (
+  SELECT *, rank() OVER (PARTITION BY device ORDER BY time DESC, n % 5) r FROM m) w WHERE r <= 2;
+SELECT md5(string_agg(concat_ws(' ', device, n, r), ',' ORDER BY device, n, r)), count(*) FROM (
+  SELECT *, rank() OVER (PARTITION BY device ORDER BY v DESC) r FROM m) w WHERE r <= 2;
+SELECT md5(string_agg(concat_ws(' ', device, n, r), ',' ORDER BY device, n, r)), count(*) FROM (
+  SELECT *, rank() OVER (PARTITION BY device ORDER BY v) r FROM m) w WHERE r = 1;
+SELECT md5(string_agg(concat_ws(' ', device, n, r), ',' ORDER BY device, n, r)), count(*) FROM (
+  SELECT *, dense_rank() OVER (PARTITION BY device ORDER BY v) r FROM m) w WHERE r <= 2;
+SELECT md5(string_agg(concat_ws(' ', device, n, r), ',' ORDER BY device, n, r)), count(*) FROM (
+  SELECT *, dense_rank() OVER (PARTITION BY k % 3 ORDER BY price NULLS FIRST) r FROM m) w WHERE r = 3;
+SELECT md5(string_agg(concat_ws(' ', device, n, r), ',' ORDER BY device, n, r)), count(*) FROM (
+  SELECT *, rank() OVER (PARTITION BY device ORDER BY round(price::numeric, n % 2 + 2)) r FROM m) w WHERE r <= 20;
+SELECT md5(string_agg(concat_ws(' ', device, n, r), ',' ORDER BY device, n, r)), count(*) FROM (
+  SELECT *, rank() OVER (PARTITION BY device) r FROM m) w WHERE r = 1;
+SELECT md5(string_agg(concat_ws(' ', device, n, r), ',' ORDER BY device, n, r)), count(*) FROM (
+  SELECT *, rank() OVER (PARTITION BY device % 2 ORDER BY device) r FROM m) w WHERE r = 1;
+SELECT md5(string_agg(concat_ws(' ', device, n, r), ',' ORDER BY device, n, r)), count(*) FROM (
+  SELECT *, rank() OVER (PARTITION BY device ORDER BY time) r FROM m WHERE n < 0) w WHERE r = 1;

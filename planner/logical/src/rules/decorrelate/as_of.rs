@@ -1,4 +1,4 @@
-//! The as-of join in a logical plan: each outer row with the latest or earliest inner row of its series between two
+//! The as-of join in a logical plan: each outer row with the latest or earliest inner rows of its series between two
 //! times. Unlike in other joins, a condition on the inner columns cannot move below it.
 
 use std::cmp::Ordering;
@@ -12,7 +12,7 @@ use datafusion::logical_expr::utils::{conjunction, split_conjunction};
 use datafusion::logical_expr::{Expr, Extension, Filter, LogicalPlan, UserDefinedLogicalNodeCore};
 use datafusion::physical_expr::{PhysicalExpr, expressions};
 use datafusion::physical_plan::ExecutionPlan;
-use meridian_fragment::{PartnerChoice, SeriesCondition, SeriesJoinExec, TimeEdge};
+use meridian_fragment::{PartnerChoice, PartnerCount, SeriesCondition, SeriesJoinExec, TimeEdge};
 
 use super::scope::has_subquery;
 
@@ -35,6 +35,7 @@ pub(crate) struct AsOfCondition {
     pub from: Option<(Column, bool)>,
     pub to: Option<(Column, bool)>,
     pub partners: PartnerChoice,
+    pub count: PartnerCount,
 }
 
 impl AsOfCondition {
@@ -81,6 +82,7 @@ impl AsOfJoin {
             from: self.on.from.as_ref().map(edge).transpose()?,
             to: self.on.to.as_ref().map(edge).transpose()?,
             partners: self.on.partners,
+            count: self.on.count,
             filter: None,
             filter_columns: Vec::new(),
             output: (0..self.schema.fields().len()).collect(),

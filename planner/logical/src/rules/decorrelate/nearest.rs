@@ -5,6 +5,7 @@
 //! ```
 //!
 //! The order may also ascend, and the time may have an edge on each side. Other conditions must name no outer column.
+//! Below any other LIMIT, such a join finds the few rows that may be among the first.
 
 use std::sync::Arc;
 
@@ -12,13 +13,26 @@ use datafusion::common::tree_node::{Transformed, TransformedResult};
 use datafusion::common::{Column, DFSchema, JoinType, Result};
 use datafusion::logical_expr::utils::{conjunction, split_conjunction};
 use datafusion::logical_expr::{
-    BinaryExpr, Expr, ExprSchemable, FetchType, Filter, LogicalPlan, LogicalPlanBuilder, Operator, SkipType, when,
+    BinaryExpr, Expr, ExprSchemable, FetchType, Filter, LogicalPlan, LogicalPlanBuilder, Operator, SkipType, Sort,
+    SortExpr, when,
 };
-use meridian_fragment::{PartnerChoice, TreeWalk, is_series_key, is_series_time};
+use meridian_fragment::{PartnerChoice, PartnerCount, TreeWalk, is_series_key, is_series_time};
 
 use super::as_of::{AsOfCondition, AsOfJoin};
 use super::outer_rows::NameGenerator;
 use super::scope::{has_subquery, outer_columns};
+use crate::rules::partial_functions::is_partial;
+
+/// The inner side of an as-of join. Expressions are over the columns of its rows.
+pub(super) struct NearestRows {
+    rows: LogicalPlan,
+    values: Vec<Expr>,
+    time: Expr,
+    partners: PartnerChoice,
+    terms: Terms,
+    /// The terms that name no outer column.
+    own: Vec<Expr>,
+}
 
 /// A subquery of this form, from its top down to some operator. Expressions are over that operator's columns.
 struct NearestRowQuery {
@@ -44,46 +58,78 @@ pub(super) fn join_nearest(
     kind: JoinType,
     names: &NameGenerator,
 ) -> Result<Option<(LogicalPlan, Vec<Expr>)>> {
-    let values = subquery.schema().columns().into_iter().map(Expr::Column).collect();
-    let top = NearestRowQuery { values, has_limit: false, order: None, terms: Vec::new() };
-    let Some((NearestRowQuery { values, order: Some((time, partners)), terms, .. }, rows)) = top.down(subquery)? else {
-        return Ok(None);
-    };
-    let is_in_reach = outer_columns(subquery)?.iter().all(|(column, _)| outer.schema().has_column(column));
-    if !is_in_reach || time.contains_outer() || outer.schema().join(rows.schema()).is_err() {
-        return Ok(None);
-    }
-    let (correlated, own): (Vec<_>, Vec<_>) = terms.into_iter().partition(Expr::contains_outer);
-    let Some(terms) = Terms::of(correlated, &time, outer.schema(), rows.schema())? else { return Ok(None) };
+    let Some(nearest) = NearestRows::find(subquery, None, outer.schema())? else { return Ok(None) };
+    nearest.join(outer.clone(), kind, PartnerCount::ONE, names).map(Some)
+}
 
-    let (mut of_outer, mut of_inner) = (Vec::new(), Vec::new());
-    let column = |expr: Expr, computed: &mut Vec<Expr>| match expr {
-        Expr::Column(column) => column,
-        expr => {
-            let name = names.next("key");
-            computed.push(expr.alias(&name));
-            Column::new_unqualified(name)
+impl NearestRows {
+    /// The rows of a sort whose first key is a time with an outer edge. `None` for any other sort.
+    pub(super) fn of_sort(sort: &Sort, outer: &DFSchema) -> Result<Option<Self>> {
+        let Some(by) = sort.expr.first().filter(|by| is_pure(&by.expr)) else { return Ok(None) };
+        let Some(found) = Self::find(&sort.input, Some(order_of(by)), outer)? else { return Ok(None) };
+
+        // The join would apply a partial function to rows that no outer row asks for.
+        let keys = found.terms.keys.iter().map(|(_, inner)| inner);
+        let may_fail = found.own.iter().chain(keys).chain([&found.time]).any(is_partial);
+        Ok(if may_fail { None } else { Some(found) })
+    }
+
+    /// `order` is known if `plan` lies below the subquery's LIMIT and ORDER BY.
+    fn find(plan: &LogicalPlan, order: Option<(Expr, PartnerChoice)>, outer: &DFSchema) -> Result<Option<Self>> {
+        let values = plan.schema().columns().into_iter().map(Expr::Column).collect();
+        let top = NearestRowQuery { values, has_limit: order.is_some(), order, terms: Vec::new() };
+        let Some((NearestRowQuery { values, order: Some((time, partners)), terms, .. }, rows)) = top.down(plan)? else {
+            return Ok(None);
+        };
+        let is_in_reach = outer_columns(plan)?.iter().all(|(column, _)| outer.has_column(column));
+        if !is_in_reach || time.contains_outer() || outer.join(rows.schema()).is_err() {
+            return Ok(None);
         }
-    };
-    let keys =
-        terms.keys.into_iter().map(|(outer, inner)| (column(outer, &mut of_outer), column(inner, &mut of_inner)));
-    let keys = keys.collect();
-    let [from, to] = [terms.from, terms.to].map(|edge| edge.map(|(time, is_in)| (column(time, &mut of_outer), is_in)));
-    let predicate = conjunction(own.into_iter().chain([time.clone().is_not_null()]));
-    let time = column(time, &mut of_inner);
-    let rows = predicate.into_iter().try_fold(rows.clone(), |rows, predicate| {
-        Filter::try_new(predicate, Arc::new(rows)).map(LogicalPlan::Filter)
-    })?;
-    let is_matched = Expr::Column(time.clone()).is_not_null();
-    let value = |value: Expr| match value {
-        Expr::Column(_) => Ok(value),
-        value if kind == JoinType::Left => when(is_matched.clone(), as_columns(value)?).end(),
-        value => as_columns(value),
-    };
-    let values = values.into_iter().map(value).collect::<Result<_>>()?;
-    let on = AsOfCondition { kind, keys, time, from, to, partners };
-    let join = AsOfJoin::try_new(beside_columns(outer.clone(), of_outer)?, beside_columns(rows, of_inner)?, on)?;
-    Ok(Some((join.into_plan(), values)))
+
+        let (correlated, own): (Vec<_>, Vec<_>) = terms.into_iter().partition(Expr::contains_outer);
+        let Some(terms) = Terms::of(correlated, &time, outer, rows.schema())? else { return Ok(None) };
+        Ok(Some(Self { rows: rows.clone(), values, time, partners, terms, own }))
+    }
+
+    /// `outer` joined to the nearest rows, and the values over that join.
+    pub(super) fn join(
+        self,
+        outer: LogicalPlan,
+        kind: JoinType,
+        count: PartnerCount,
+        names: &NameGenerator,
+    ) -> Result<(LogicalPlan, Vec<Expr>)> {
+        let Self { rows, values, time, partners, terms, own } = self;
+        let (mut of_outer, mut of_inner) = (Vec::new(), Vec::new());
+        let column = |expr: Expr, computed: &mut Vec<Expr>| match expr {
+            Expr::Column(column) => column,
+            expr => {
+                let name = names.next("key");
+                computed.push(expr.alias(&name));
+                Column::new_unqualified(name)
+            }
+        };
+        let keys =
+            terms.keys.into_iter().map(|(outer, inner)| (column(outer, &mut of_outer), column(inner, &mut of_inner)));
+        let keys = keys.collect();
+        let [from, to] =
+            [terms.from, terms.to].map(|edge| edge.map(|(time, is_in)| (column(time, &mut of_outer), is_in)));
+        let predicate = conjunction(own.into_iter().chain([time.clone().is_not_null()]));
+        let time = column(time, &mut of_inner);
+        let rows = predicate
+            .into_iter()
+            .try_fold(rows, |rows, predicate| Filter::try_new(predicate, Arc::new(rows)).map(LogicalPlan::Filter))?;
+        let is_matched = Expr::Column(time.clone()).is_not_null();
+        let value = |value: Expr| match value {
+            Expr::Column(_) => Ok(value),
+            value if kind == JoinType::Left => when(is_matched.clone(), as_columns(value)?).end(),
+            value => as_columns(value),
+        };
+        let values = values.into_iter().map(value).collect::<Result<_>>()?;
+        let on = AsOfCondition { kind, keys, time, from, to, partners, count };
+        let join = AsOfJoin::try_new(beside_columns(outer, of_outer)?, beside_columns(rows, of_inner)?, on)?;
+        Ok((join.into_plan(), values))
+    }
 }
 
 impl NearestRowQuery {
@@ -101,8 +147,7 @@ impl NearestRowQuery {
             }
             LogicalPlan::Sort(sort) if self.has_limit && self.order.is_none() && sort.fetch.is_none() => {
                 let [by] = sort.expr.as_slice() else { return Ok(None) };
-                self.order =
-                    Some((by.expr.clone(), if by.asc { PartnerChoice::Earliest } else { PartnerChoice::Latest }));
+                self.order = Some(order_of(by));
                 return if is_pure(&by.expr) { self.down(&sort.input) } else { Ok(None) };
             }
             LogicalPlan::Filter(filter) if self.order.is_some() && is_pure(&filter.predicate) => {
@@ -169,6 +214,10 @@ pub(super) fn below(expr: &Expr, schema: &DFSchema, exprs: &[Expr]) -> Result<Op
     });
     let replaced = replaced.data()?;
     Ok(if has_grown { None } else { Some(replaced) })
+}
+
+fn order_of(by: &SortExpr) -> (Expr, PartnerChoice) {
+    (by.expr.clone(), if by.asc { PartnerChoice::Earliest } else { PartnerChoice::Latest })
 }
 
 fn is_pure(expr: &Expr) -> bool {

@@ -45,16 +45,18 @@ pub(super) struct CorrelationDomain<'a> {
     is_partial: bool,
     /// Whether rows have got keys from their own columns, which no outer row may have.
     has_inner_keys: Cell<bool>,
+    has_as_of_joins: bool,
 }
 
 impl<'a> CorrelationDomain<'a> {
-    pub(super) fn new(rows: &'a OuterRows<'a>, subquery: &LogicalPlan) -> Result<Self> {
+    pub(super) fn new(rows: &'a OuterRows<'a>, subquery: &LogicalPlan, has_as_of_joins: bool) -> Result<Self> {
         Ok(Self {
             rows,
             columns: outer_columns(subquery)?,
             work_table: None,
             is_partial: needs_outer_keys(subquery)?,
             has_inner_keys: Cell::new(false),
+            has_as_of_joins,
         })
     }
 

@@ -127,7 +127,7 @@ impl<'a> SubqueryResults<'a> {
 
     /// Joins a subquery that returns at most one row for each outer row. Returns the columns that have its values.
     fn join(&mut self, subquery: &LogicalPlan) -> Result<Vec<Column>> {
-        let domain = CorrelationDomain::new(self.rows, subquery)?;
+        let domain = CorrelationDomain::new(self.rows, subquery, self.has_as_of_joins)?;
         let pushed = domain.push(subquery)?;
         let width = subquery.schema().fields().len();
         let values: Vec<_> = (0..width).map(|_| Column::new_unqualified(self.rows.names.next("value"))).collect();

@@ -11,7 +11,9 @@ use datafusion::physical_expr::{PhysicalExpr, split_conjunction};
 use datafusion::physical_plan::ExecutionPlan;
 use datafusion::physical_plan::joins::HashJoinExec;
 use datafusion::physical_plan::joins::utils::{ColumnIndex, JoinFilter, build_join_schema};
-use meridian_fragment::{PartnerChoice, SeriesCondition, TimeEdge, TreeWalk, is_series_key, is_series_time};
+use meridian_fragment::{
+    PartnerChoice, PartnerCount, SeriesCondition, TimeEdge, TreeWalk, is_series_key, is_series_time,
+};
 
 use crate::rules::slot_keys::place;
 
@@ -45,6 +47,7 @@ pub(super) fn condition_of(
         from: None,
         to: None,
         partners: PartnerChoice::All,
+        count: PartnerCount::ONE,
         filter: None,
         filter_columns: Vec::new(),
         output: join.projection.as_ref().map_or_else(|| all.clone(), |kept| kept.iter().map(|at| all[*at]).collect()),

@@ -2,15 +2,16 @@
 
 use std::sync::Arc;
 
-use datafusion::common::{Column, Result, ScalarValue};
+use datafusion::common::{Column, JoinType, Result, ScalarValue};
 use datafusion::functions_window::row_number::row_number;
 use datafusion::logical_expr::{
     Distinct, DistinctOn, Expr, ExprFunctionExt, FetchType, Limit, LogicalPlan, LogicalPlanBuilder,
     MaterializedCtePlan, Projection, SkipType, Sort, SortExpr, lit,
 };
+use meridian_fragment::PartnerCount;
 
 use super::{CorrelationDomain, DecorrelatedPlan, columns_of, key_columns, select, sort_by_keys, unsupported};
-use crate::rules::decorrelate::nearest::below;
+use crate::rules::decorrelate::nearest::{NearestRows, below, beside_columns};
 use crate::rules::partial_functions::{has_partial, is_partial};
 
 impl CorrelationDomain<'_> {
@@ -41,7 +42,10 @@ impl CorrelationDomain<'_> {
             }
             LogicalPlan::Sort(sort) if let Some(plan) = sorted_first(sort)? => self.first_rows(&plan, skip, fetch),
             LogicalPlan::Sort(sort) if sort.fetch.is_none() => {
-                let DecorrelatedPlan { plan, keys } = self.push(&sort.input)?;
+                let DecorrelatedPlan { plan, keys } = match self.nearest_rows(sort, skip, fetch)? {
+                    Some(nearest) => nearest,
+                    None => self.push(&sort.input)?,
+                };
                 let sorts = self.sorts_resolved(&sort.expr, &keys, sort.input.schema())?;
                 self.first_sorted(plan, keys, sorts, skip, fetch)
             }
@@ -50,6 +54,27 @@ impl CorrelationDomain<'_> {
                 self.first_sorted(plan, keys, Vec::new(), skip, fetch)
             }
         }
+    }
+
+    /// The rows of the sort's input that may be among the first, if an as-of join finds them. Any other join would pair
+    /// each set of keys with all rows before its time.
+    fn nearest_rows(&self, sort: &Sort, skip: usize, fetch: Option<usize>) -> Result<Option<DecorrelatedPlan>> {
+        let Some(fetch @ 1..) = fetch else { return Ok(None) };
+        let count = PartnerCount { rows: skip.saturating_add(fetch), has_ties: sort.expr.len() > 1 };
+        if !self.has_as_of_joins || self.work_table.is_some() || u32::try_from(count.rows).is_err() {
+            return Ok(None);
+        }
+        let Some(nearest) = NearestRows::of_sort(sort, self.rows.scan().schema())? else { return Ok(None) };
+
+        // The conditions call the keys by the names of their outer columns.
+        let DecorrelatedPlan { plan, keys } = self.keys()?;
+        let values = key_columns(&keys).skip(keys.len() - self.columns.len());
+        let names = self.columns.iter().map(|(column, _)| column);
+        let renamed = values.zip(names).map(|(value, name)| value.alias_qualified(name.relation.clone(), &name.name));
+        let outer = beside_columns(plan, renamed.collect())?;
+
+        let (joined, values) = nearest.join(outer, JoinType::Inner, count, self.rows.names)?;
+        select(joined, values, sort.input.schema(), keys).map(Some)
     }
 
     fn first_sorted(
