@@ -726,8 +726,9 @@ fn find_top<'a>(rows: &'a [TextRecord], may_have_title: bool, options: &LoadOpti
     };
     let below = rows[index + 1..].get(options.rows_after_header..).unwrap_or_default();
     // A dash is the unit of a plain number. It stands for a missing value if later rows lack all values too.
+    let is_dash = |value: &[u8]| value.starts_with(b"-") && is_missing(value);
     let has_dashes =
-        |row: &TextRecord| typed.iter().any(|index| row.cell(*index).0 == b"-") && below[1..].iter().all(has_data);
+        |row: &TextRecord| typed.iter().any(|index| is_dash(row.cell(*index).0)) && below[1..].iter().all(has_data);
     let is_second_header = |next: &&TextRecord| {
         options.has_header.is_none() && !has_data(next) && (label_count(next) > 0 || has_dashes(next))
     };

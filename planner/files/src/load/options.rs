@@ -149,7 +149,11 @@ pub fn parse_zone(text: &str) -> Option<TimeZone> {
 #[inline]
 pub(super) fn is_missing(value: &[u8]) -> bool {
     match value {
-        [] | [b'-' | b'?'] => true,
+        [] | b"-" | b"?" | b"." | b".." | b":" | b"--" | b"---" => true,
+        // Exports for spreadsheets put an apostrophe before a minus, lest it begin a formula.
+        b"'-" => true,
+        // Fewer stars mark footnotes and hidden values.
+        [b'*', b'*', b'*', rest @ ..] => rest.iter().all(|byte| *byte == b'*'),
         [b'N' | b'n' | b'#' | b'\\', ..] if value.len() <= 4 => is_marker_word(value),
         _ => false,
     }

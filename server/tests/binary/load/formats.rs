@@ -173,6 +173,19 @@ async fn the_spellings_of_spark_python_r_and_prometheus_are_read() {
 }
 
 #[tokio::test]
+async fn the_signs_for_missing_numbers_stay_only_in_text() {
+    let site = LoadSite::start().await;
+    for (index, sign) in [".", "..", ":", "--", "---", "'-", "***", "*****"].into_iter().enumerate() {
+        let rows = site.rows_of(&format!("f{index}"), &format!("n,v,say\n1,1.50,a\n2,{sign},{sign}\n"), "").await;
+        assert_eq!(rows, ["1|1.5|a".to_owned(), format!("2|-|{sign}")]);
+    }
+    assert_eq!(site.rows_of("hidden", "n,v\n1,1.50\n2,*\n", "").await, ["1|1.50", "2|*"]);
+
+    site.write("ruled", "n,v\n--,---\n1,2\n3,4\n");
+    site.assert_fails("ruled", "a second header");
+}
+
+#[tokio::test]
 async fn a_comment_with_units_is_no_header() {
     let site = LoadSite::start().await;
     let rows = "2019 08 01 00 10 1.6 2.5\n".repeat(3);
