@@ -391,7 +391,7 @@ async fn an_ambiguous_file_stops_and_names_the_flag_that_decides() {
         ("time,n\n45296.4166666667,1\n", "--epoch spreadsheet", "2024-01-05 10:00:00+00|1"),
         ("time,n\n45296.4166695602,1\n", "--epoch spreadsheet", "2024-01-05 10:00:00.25+00|1"),
         ("day,n\n,-\n2024-01-05,1\n", "--skip-after-header 1", "2024-01-05|1"),
-        ("day,n\nUTC,m/s\n2024-01-05,1\n2024-01-05,1\n", "--skip-after-header 1", "2024-01-05|1"),
+        ("day,n\nlocal,m/s\n2024-01-05,1\n2024-01-05,1\n", "--skip-after-header 1", "2024-01-05|1"),
         ("a,n\n\"x,1\n", "--no-quotes", "\"x|1"),
         ("// exported today\n{\"n\": 1}\n", "--skip 1", "1"),
         ("level\n1,5\n1,5\n", "--delimiter ;", "1.5"),

@@ -1,10 +1,10 @@
-//! The rows between a header and its data that describe the columns. They are left out only in formats that are known
-//! to have them, since any other such row may be data.
+//! The rows between a header and its data that describe the columns. They are left out only where the format or
+//! their spelling shows that, since any other such row may have names or data.
 
 use std::collections::HashSet;
 
 use super::dates::is_typed;
-use super::labels::sql_name;
+use super::labels::{is_time_label, sql_name, words_of};
 use super::numbers::split_digits;
 use super::options::LoadOptions;
 use super::record::TextRecord;
@@ -25,12 +25,24 @@ pub(super) fn count_toa5_units(rows: &[TextRecord]) -> Option<usize> {
     Some(below.iter().take(TOA5_UNIT_ROWS_MAX).take_while(|row| !is_data(row)).count())
 }
 
-/// Whether the row below a header has the units of ERDDAP, or the widths and types of the USGS's RDB, such as `20d`.
+/// Whether the row of labels below a header evidently has units or formats, and not the true names.
 pub(super) fn describes_columns(header: &TextRecord, row: &TextRecord) -> bool {
-    let is_erddap = header.values().zip(row.values()).any(|(name, unit)| name == b"time" && unit == b"UTC");
-    let is_format = |value: &[u8]| matches!(split_digits(value), ([_, ..], [b's' | b'd' | b'n']));
-    // Comments stand above the header of RDB.
-    is_erddap || header.line > 1 && row.values().all(is_format)
+    let has_time_unit = header.values().zip(row.values()).any(|(name, unit)| is_time_unit(name, unit));
+    let is_bracketed = |unit: &[u8]| matches!(unit, [] | [b'[', .., b']'] | [b'(', .., b')']);
+    // The RDB of the USGS has comments above its header, and widths with types such as `20d` below it.
+    let is_width = |value: &[u8]| matches!(split_digits(value), ([_, ..], [b's' | b'd' | b'n']));
+    has_time_unit || row.values().all(is_bracketed) || header.line > 1 && row.values().all(is_width)
+}
+
+/// Whether a column of times has `UTC` for its unit, as in ERDDAP's files, or a pattern such as `YYYY-MM-DD`.
+fn is_time_unit(name: &[u8], unit: &[u8]) -> bool {
+    let name = String::from_utf8_lossy(name);
+    let has_pattern = words_of(&String::from_utf8_lossy(unit)).iter().any(|word| word.starts_with("yyyy"));
+    if name.eq_ignore_ascii_case("year") {
+        has_pattern
+    } else {
+        is_time_label(&name) && (has_pattern || unit == b"UTC")
+    }
 }
 
 /// The true header, if `top` has its units. Buoys write both as comments of one width, and only the units repeat.

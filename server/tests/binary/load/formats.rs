@@ -214,12 +214,14 @@ async fn toa5_has_its_names_in_the_second_of_four_lines() {
 }
 
 #[tokio::test]
-async fn the_units_of_erddap_and_the_formats_of_rdb_are_no_data() {
+async fn evident_units_and_formats_below_the_header_are_no_data() {
     let site = LoadSite::start().await;
     let rows = "2024-01-30,1.5\n2024-01-31,2.5\n";
     let erddap = format!("time,depth\nUTC,m\n{rows}");
     let rdb = format!("# Daily means\ndatetime,flow\n20d,14n\n{rows}").replace(',', "\t");
-    for (name, contents) in [("erddap", erddap), ("rdb", rdb)] {
+    let pattern = format!("Date,extent\nYYYY-MM-DD,sq km\n{rows}");
+    let brackets = format!("day,speed\n,[m/s]\n{rows}");
+    for (name, contents) in [("erddap", erddap), ("rdb", rdb), ("pattern", pattern), ("brackets", brackets)] {
         assert_eq!(site.rows_of(name, &contents, "").await, ["2024-01-30|1.5", "2024-01-31|2.5"]);
     }
 
