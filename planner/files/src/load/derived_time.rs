@@ -56,7 +56,8 @@ pub(super) fn suggest_recipes(copy: &FileCopy, options: &LoadOptions) -> Vec<Tim
         .or_else(|| find_finest_day(&columns, options))
         .or_else(|| find_epoch(&columns))
         .or_else(|| find_prefixed_day(&columns, options))
-        .or_else(|| find_qualified_period(&columns));
+        .or_else(|| find_qualified_period(&columns))
+        .or_else(|| find_unlabeled_day(&columns));
     let Some(day) = day else { return Vec::new() };
     let last = day[day.len() - 1].0;
 
@@ -177,11 +178,8 @@ fn find_finest_day(columns: &[PartColumn], options: &LoadOptions) -> Option<Time
 
 /// The parts whose labels begin alike, such as `obs_year` and `obs_month`, if the file has only one such year.
 fn find_prefixed_day(columns: &[PartColumn], options: &LoadOptions) -> Option<TimeRecipe> {
-    let has_years = |column: &&PartColumn| {
-        column.profile.number_range.is_some_and(|(min, max)| YEARS.contains(&min) && YEARS.contains(&max))
-    };
-    let prefixes: Vec<_> =
-        columns.iter().filter(has_years).filter_map(|column| column.stem.strip_suffix("year")).collect();
+    let years = columns.iter().filter(|column| has_years(column));
+    let prefixes: Vec<_> = years.filter_map(|column| column.stem.strip_suffix("year")).collect();
     let [prefix] = prefixes[..] else { return None };
     if OTHER_YEARS.iter().any(|word| prefix.ends_with(word)) {
         return None;
@@ -204,6 +202,26 @@ fn find_qualified_period(columns: &[PartColumn]) -> Option<TimeRecipe> {
     };
     let column = columns.iter().find(is_period)?;
     Some(vec![(TimePart::Period, column.name.to_owned())])
+}
+
+/// Without a header, the columns after one of years show what they are by running through all months, days and hours.
+fn find_unlabeled_day(columns: &[PartColumn]) -> Option<TimeRecipe> {
+    const CYCLES: [(TimePart, (i64, i64)); 3] =
+        [(TimePart::Month, (1, 12)), (TimePart::Day, (1, 31)), (TimePart::Hour, (0, 23))];
+    let mut from_year = columns.iter().filter(|column| column.lacks_label).skip_while(|column| !has_years(column));
+
+    let mut parts = vec![(TimePart::Year, from_year.next()?.name.to_owned())];
+    for (column, (part, range)) in from_year.zip(CYCLES) {
+        if column.profile.number_range != Some(range) {
+            break;
+        }
+        parts.push((part, column.name.to_owned()));
+    }
+    (parts.len() > 1).then_some(parts)
+}
+
+fn has_years(column: &PartColumn) -> bool {
+    column.profile.number_range.is_some_and(|(min, max)| YEARS.contains(&min) && YEARS.contains(&max))
 }
 
 /// A column `date` with digits that end in the year, if `--datestyle` or its values leave one order of day and month.

@@ -147,6 +147,8 @@ async fn digits_are_no_local_time_and_no_month_by_mistake() {
 
     let rows = site.rows_of("midnight", "7,20240131,0000\n7,20240131,0905\n", "").await;
     assert_eq!(rows, ["7|20240131|0000|2024-01-31 00:00:00+00", "7|20240131|0905|2024-01-31 09:05:00+00"]);
+    let rows = site.rows_of("cycles", "7,1999,12,31,1.5\n7,2000,1,1,2.5\n", "").await;
+    assert_eq!(rows, ["7|1999|12|31|1.5|1999-12-31", "7|2000|1|1|2.5|2000-01-01"]);
     assert_eq!(site.rows_of("sixties", "year,month\n65,1\n", "--first-year 1900").await, ["65|1|1965-01-01"]);
 }
 
@@ -155,6 +157,7 @@ async fn numbers_with_another_reading_give_no_time() {
     let site = LoadSite::start().await;
     let files = [
         "3344556677,1.5,1700000000000\n",
+        "2014,3,1\n",
         "order_id,v\n20240131,1\n",
         "uptime,v\n1700000000,1\n",
         "hours_per_year,v\n2080,1\n",
