@@ -23,7 +23,7 @@ impl SummaryRows {
     pub(super) fn add(&mut self, batch: &RowBatch) {
         let is_data = |row: &RowSpan| {
             let value = first_value(batch, row);
-            !is_one_of(value, &TOTAL_WORDS) && !is_one_of(value, &OTHER_WORDS)
+            !names_totals(value) && !is_one_of(value, &OTHER_WORDS)
         };
         let start = batch.rows.iter().rposition(is_data).map_or(0, |last| last + 1);
         if start > 0 {
@@ -33,7 +33,7 @@ impl SummaryRows {
         for row in &batch.rows[start..] {
             let value = first_value(batch, row);
             self.first.get_or_insert_with(|| (row.line, value.to_vec()));
-            self.has_totals |= is_one_of(value, &TOTAL_WORDS);
+            self.has_totals |= names_totals(value);
             self.count += usize::from(row.line != self.last_line);
             self.last_line = row.line;
         }
@@ -43,6 +43,11 @@ impl SummaryRows {
 fn first_value<'a>(batch: &'a RowBatch, row: &RowSpan) -> &'a [u8] {
     let mut values = batch.cells[row.cells.clone()].iter().map(|cell| batch.value(*cell));
     values.find(|value| !value.is_empty()).unwrap_or_default()
+}
+
+/// Other words may stand before `Total`, as in `Transactions Total`.
+fn names_totals(value: &[u8]) -> bool {
+    is_one_of(value, &TOTAL_WORDS) || value.to_ascii_lowercase().ends_with(b" total")
 }
 
 /// A colon or a bracket may follow the word, as in `Total (12 shops)`.

@@ -110,6 +110,9 @@ async fn a_row_of_totals_is_left_out_or_loaded_on_request() {
     assert_eq!(site.sql.one("SELECT sum(n), (SELECT sum(n) FROM whole) FROM sales").await, "3|6");
     assert_eq!(site.rows_of("figures", "kind,n\nsum,1\nmax,2\nsum,3\n", "").await.len(), 3);
 
+    site.write("account", "day,n\n2024-01-01,1\n2024-01-02,2\nPayments Total,3\n");
+    site.assert_fails("account", "line 4: this row looks like totals");
+
     site.write("report", "shop,n\nnorth,1\nsouth,3\nTotal (2 shops),4\nAverage,2\n");
     site.assert_fails("report", "line 4: this row looks like totals: use --skip-footer 2");
 }
