@@ -145,12 +145,18 @@ fn respell_words(value: &mut Vec<u8>, order: Option<DateOrder>) {
         *first = b':';
         *second = b':';
     }
-    // `+01:00[Europe/Paris]`, as Java writes it.
-    let is_bracketed = |part: &[u8]| matches!(part, [b'+' | b'-', _, _, b':', _, _, b'['] | [.., b'Z', b'[']);
+    // `+01:00[Europe/Paris]` and `+0100 [Europe/Paris]`, as Java writes them.
+    let is_bracketed = |part: &[u8]| {
+        matches!(
+            part,
+            [b'+' | b'-', _, _, b':', _, _, b'['] | [b'+' | b'-', b'0' | b'1', _, _, _, b' ', b'['] | [.., b'Z', b'[']
+        )
+    };
     if let Some(at) = value.windows(7).position(is_bracketed)
         && value.ends_with(b"]")
     {
-        value.truncate(at + 6);
+        let length = value[..at + 6].trim_ascii_end().len();
+        value.truncate(length);
     }
     // `10:00:00,123`
     let is_fraction = |part: &[u8]| matches!(part, [b':', _, _, b':', _, _, b',', b'0'..=b'9']);
