@@ -358,7 +358,12 @@ fn find_clocks(columns: &[PartColumn], day: &TimeRecipe) -> Vec<TimeRecipe> {
 fn add_part(parts: &mut TimeRecipe, part: TimePart, labels: &[&str], columns: &[PartColumn]) -> bool {
     let is_unused = |column: &&PartColumn| parts.iter().all(|(_, name)| name != column.name);
     let fits = |column: &&PartColumn| {
-        labels.contains(&column.stem.as_str()) && !(part == TimePart::Minute && is_measurement(column, columns))
+        let is_other = match part {
+            TimePart::Day => parse_period_us(column.example).is_some(),
+            TimePart::Minute => is_measurement(column, columns),
+            _ => false,
+        };
+        labels.contains(&column.stem.as_str()) && !is_other
     };
     let Some(column) = columns.iter().filter(is_unused).find(fits) else { return false };
     parts.push((part, column.name.to_owned()));
