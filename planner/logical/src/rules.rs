@@ -22,6 +22,7 @@ pub(crate) mod multisets;
 mod signed_zeros;
 pub(crate) mod null_keys;
 mod late_projections;
+mod lost_orders;
 mod timestamp_collisions;
 mod empty_batches;
 mod local_groups;

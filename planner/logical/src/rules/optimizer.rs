@@ -34,6 +34,7 @@ use super::late_projections::{computes_earlier, has_indivisible_join, hides_join
 use super::local_groups::LocalGroups;
 use super::long_chains::SimplifyBalanced;
 use super::long_lists::ShowLists;
+use super::lost_orders::RestoredOrders;
 use super::null_keys::StrictKeys;
 use super::row_by_row::UnbufferedFilters;
 use super::signed_zeros::SignedZeros;
@@ -77,6 +78,7 @@ pub(crate) fn physical_rules(joins: PhysicalRule) -> Vec<PhysicalRule> {
     let selection = JoinSelection::new();
     let place = rules.iter().position(|rule| rule.name() == selection.name()).unwrap_or(0);
     rules[place] = joins;
+    rules.push(Arc::new(RestoredOrders));
     rules.push(Arc::new(LocalGroups));
     rules.push(Arc::new(SkipEmptyBatches));
     rules.push(Arc::new(UnbufferedFilters));

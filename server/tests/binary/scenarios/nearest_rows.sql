@@ -59,3 +59,16 @@ SELECT md5(string_agg(concat_ws(' ', a.id, t.n), ',' ORDER BY a.id, t.n)), count
 SELECT md5(string_agg(concat_ws(' ', a.id, t.n), ',' ORDER BY a.id, t.n)), count(*) FROM asked a LEFT JOIN LATERAL (
   SELECT n FROM m WHERE device = a.device AND time >= a.at ORDER BY time, n DESC LIMIT 1) t ON true;
 COMMIT;
+
+-- The second subquery needs its outer rows in an order that the first one has only by a column which it drops.
+CREATE TABLE wide_keys (at timestamptz NOT NULL, k int);
+--! SELECT created FROM create_hypertable('wide_keys', 'at', chunk_time_interval => INTERVAL '1 day');
+CREATE TABLE narrow_keys (at timestamptz NOT NULL, k smallint);
+--! SELECT created FROM create_hypertable('narrow_keys', 'at', chunk_time_interval => INTERVAL '1 day');
+--! SELECT created FROM add_dimension('narrow_keys', 'k', 4);
+INSERT INTO wide_keys VALUES ('2024-01-01', 2), ('2024-01-01', 0), ('2024-01-02', 1);
+INSERT INTO narrow_keys SELECT timestamptz '2024-01-01' + n * interval '1 hour', n % 3 FROM generate_series(1, 12) n;
+CREATE TABLE earlier AS SELECT at, k::int FROM narrow_keys;
+SELECT count(*), sum(extract(hour FROM e.at)) FROM wide_keys w,
+  LATERAL (SELECT * FROM narrow_keys t WHERE t.k = w.k ORDER BY t.at DESC LIMIT 2) n,
+  LATERAL (SELECT * FROM earlier t WHERE n.k = t.k AND t.at < n.at ORDER BY t.at LIMIT 1) e;
