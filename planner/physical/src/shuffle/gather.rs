@@ -1,5 +1,5 @@
 //! The leaf that runs stages on the data nodes, and returns the rows of the last one. If the stages fail before their
-//! first row for any other reason than the statement's own values, the gateway runs the same work itself (R72).
+//! first batch for any other reason than the statement's own values, the gateway runs the same work itself (R72).
 
 use std::fmt;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -23,6 +23,7 @@ use meridian_fragment::{encode_operator, is_data_exception, operator_methods};
 use meridian_planner_base::errors::{external, translate};
 use meridian_planner_exchange::{StageRun, start};
 use meridian_proto::NodeId;
+use meridian_proto::rows::batch_bytes;
 use meridian_proto::sqlstate::INTERNAL_ERROR;
 use prost::Message;
 use tokio_util::sync::CancellationToken;
@@ -35,6 +36,9 @@ use super::stages::{PlannedStage, cut};
 use crate::heavy::stoppable;
 
 type Rows = BoxStream<'static, Result<RecordBatch>>;
+
+/// Size at which the first rows are returned, however few they are.
+const HELD_BYTES_MAX: usize = 1 << 20;
 
 #[derive(Clone)]
 pub(crate) struct GatherExec(Arc<Gather>);
@@ -140,7 +144,8 @@ impl Gather {
         }
     }
 
-    /// Starts the stages, and returns their rows once the first ones have come.
+    /// Starts the stages, and returns their rows once the first batch is full. Until then the work can be taken back.
+    /// One branch of a union may have a few rows before the tasks of another have got their memory.
     async fn first_rows(self: &Arc<Self>, context: &TaskContext) -> Result<Rows> {
         let mut scans = self.stages.iter().flat_map(|stage| stage.scans());
         if let Some((transaction, _)) = scans.find_map(|scan| scan.cluster_source()?.stamp.own) {
@@ -148,12 +153,29 @@ impl Gather {
         }
 
         let mut rows = self.start_stages(context)?;
-        while let Some(batch) = rows.try_next().await? {
-            if batch.num_rows() > 0 {
-                return Ok(stream::iter([Ok(batch)]).chain(rows).boxed());
+        // A sink returns no further row until the gateway has acted on the last one.
+        let mut awaited_rows = if self.sink.is_some() { 1 } else { context.session_config().batch_size() };
+        let mut awaited_bytes = HELD_BYTES_MAX;
+        let mut held = Vec::new();
+
+        while awaited_rows > 0 && awaited_bytes > 0 {
+            match rows.next().await {
+                Some(Ok(batch)) if batch.num_rows() == 0 => {}
+                Some(Ok(batch)) => {
+                    awaited_rows = awaited_rows.saturating_sub(batch.num_rows());
+                    awaited_bytes = awaited_bytes.saturating_sub(batch_bytes(&batch));
+                    held.push(Ok(batch));
+                }
+                // A LIMIT may be content with the rows before this error.
+                Some(Err(error)) if is_data_exception(&translate(&error).sqlstate) => {
+                    held.push(Err(error));
+                    return Ok(stream::iter(held).boxed());
+                }
+                Some(Err(error)) => return Err(error),
+                None => return Ok(stream::iter(held).boxed()),
             }
         }
-        Ok(stream::empty().boxed())
+        Ok(stream::iter(held).chain(rows).boxed())
     }
 
     fn start_stages(self: &Arc<Self>, context: &TaskContext) -> Result<SendableRecordBatchStream> {
