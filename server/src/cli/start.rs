@@ -35,7 +35,8 @@ pub struct ConfigArgs {
     /// Rack or zone of the node; a chunk's replicas lie in different ones, and so do the voters
     #[arg(long)]
     zone: Option<String>,
-    #[arg(long, value_name = "TIME", help = with_default("Time after which a dead data node's replicas are replaced", "cluster.repair_after"))]
+    #[arg(long, value_name = "TIME")]
+    #[arg(help = with_default("Time after which a dead data node's replicas are replaced", "cluster.repair_after"))]
     repair_after: Option<String>,
     #[arg(long, value_name = "ADDRESS", help = with_default("Address for SQL", "sql.listen"))]
     sql_listen: Option<String>,
