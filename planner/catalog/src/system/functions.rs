@@ -304,6 +304,9 @@ static FUNCTIONS: &[SystemFunction] = &[
     strict("to_regnamespace", &[Text], 1, Of(CatalogType::Regnamespace), |context, arguments| {
         found(context, arguments, CatalogType::Regnamespace)
     }),
+    strict("to_regcollation", &[Text], 1, Of(CatalogType::Regcollation), |context, arguments| {
+        found(context, arguments, CatalogType::Regcollation)
+    }),
     strict("to_regrole", &[Text], 1, Of(CatalogType::Regrole), |context, arguments| {
         found(context, arguments, CatalogType::Regrole)
     }),

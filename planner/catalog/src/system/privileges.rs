@@ -4,16 +4,17 @@ use meridian_planner_base::catalog_types::CatalogType;
 use meridian_planner_base::error::SqlError;
 use meridian_planner_logical::functions::identifiers::ObjectLookup;
 use meridian_proto::object::ObjectKind;
-use meridian_proto::role::{ObjectClass, Privileges};
+use meridian_proto::role::{EVERYBODY, ObjectClass, Privileges};
 use meridian_proto::sqlstate::{INVALID_PARAMETER_VALUE, UNDEFINED_COLUMN, UNDEFINED_OBJECT};
 use meridian_proto::{DatabaseId, RoleId};
 
-use super::call::SystemParameter::{Object, Text};
-use super::call::SystemReturnType::Flag;
+use super::call::SystemParameter::{Number, Object, Text};
+use super::call::SystemReturnType::{Flag, Text as GivesText};
 use super::call::{RowArguments, SystemCallContext, SystemFunction, SystemParameter, exact_object, object, strict};
 use super::relations::ColumnRow;
 use super::values::CatalogValue;
-use crate::actor::EffectiveRole;
+use crate::acl_item::format_item;
+use crate::actor::{EffectiveRole, role_name};
 
 /// Parameters of functions about one object. The role may be omitted.
 const OF_OBJECT: &[SystemParameter] = &[Object, Object, Text];
@@ -43,7 +44,15 @@ pub(super) static PRIVILEGES: &[SystemFunction] = &[
         let name = found.map(|oid| context.objects.name(CatalogType::Regtype, oid)).transpose()?;
         Ok(name.flatten().map(|_| true).into())
     }),
+    // No privilege on a setting can be granted.
+    privilege("has_parameter_privilege", |context, arguments| {
+        requested_privileges(arguments, &["SET", "ALTER SYSTEM"])?;
+        Ok(actor(context, arguments, 3)?.is_superuser.into())
+    }),
+    privilege("has_server_privilege", |_, arguments| on_absent(arguments, "server")),
+    privilege("has_foreign_data_wrapper_privilege", |_, arguments| on_absent(arguments, "foreign-data wrapper")),
     privilege("pg_has_role", has_role),
+    strict("makeaclitem", &[Number, Number, Text, SystemParameter::Flag], 4, GivesText, make_item),
 ];
 
 const TABLE: &[&str] = &["SELECT", "INSERT", "UPDATE", "DELETE", "TRUNCATE", "REFERENCES", "TRIGGER"];
@@ -82,6 +91,31 @@ fn actor(context: &SystemCallContext, arguments: &RowArguments, count: usize) ->
 
 fn always(arguments: &RowArguments, known: &[&str]) -> Result<CatalogValue, SqlError> {
     requested_privileges(arguments, known).map(|_| true.into())
+}
+
+/// For a kind of object that never exists here. An unknown name is an error, and an unknown OID gives NULL.
+fn on_absent(arguments: &RowArguments, kind: &str) -> Result<CatalogValue, SqlError> {
+    match arguments.text(object_place(arguments)) {
+        Some(name) => Err(SqlError::new(UNDEFINED_OBJECT, format!("{kind} \"{name}\" does not exist"))),
+        None => requested_privileges(arguments, &["USAGE"]).map(|_| CatalogValue::Null),
+    }
+}
+
+/// The `aclitem` of a grantee, a grantor, some privileges, and whether they may be granted.
+fn make_item(context: &SystemCallContext, arguments: &RowArguments) -> Result<CatalogValue, SqlError> {
+    let mut held = Privileges::NONE;
+    for name in arguments.text(2).unwrap_or_default().split(',').map(str::trim) {
+        let unknown = || SqlError::new(INVALID_PARAMETER_VALUE, format!("unrecognized privilege type: \"{name}\""));
+        held.0 |= Privileges::named(&name.to_ascii_uppercase()).ok_or_else(unknown)?.0;
+    }
+    let grantable = if arguments.flag(3) == Some(true) { held } else { Privileges::NONE };
+
+    let name_at = |place: usize| {
+        let oid = arguments.oid(place).unwrap_or_default();
+        role_name(&context.objects.catalog.view, RoleId(oid)).unwrap_or_else(|| oid.to_string())
+    };
+    let grantee = if arguments.oid(0) == Some(EVERYBODY.0) { String::new() } else { name_at(0) };
+    Ok(format_item(&grantee, &held.letters(grantable), &name_at(1)).into())
 }
 
 fn holds(

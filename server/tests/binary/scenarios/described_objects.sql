@@ -23,3 +23,23 @@ SELECT count(pg_describe_object(classid, objid, objsubid)) > 0, count(pg_describ
 -- An object that does not exist has no description.
 SELECT pg_describe_object('pg_class'::regclass, 'sites'::regclass, 9), pg_describe_object('pg_trigger'::regclass, 1, 0),
     pg_describe_object('pg_constraint'::regclass, 1, 0), pg_describe_object('pg_rewrite'::regclass, 1, 0);
+
+-- Functions that describe indexes, sequences, collations and grants.
+CREATE INDEX by_hash ON sites USING hash ("Full name");
+SELECT property, pg_index_has_property('sites_pkey', property), pg_index_has_property('by_hash', property), pg_index_has_property('sites', property)
+    FROM unnest(ARRAY['clusterable', 'index_scan', 'bitmap_scan', 'BACKWARD_SCAN', 'other']) property ORDER BY 1;
+CREATE SEQUENCE countdown AS smallint INCREMENT -2 MINVALUE 1 MAXVALUE 9 CYCLE;
+SELECT * FROM pg_sequence_parameters('countdown'::regclass);
+SELECT pg_sequence_parameters('sites_id_seq'::regclass), (pg_sequence_parameters('sites_id_seq'::regclass)).maximum_value;
+SELECT to_regcollation('swedish'), to_regcollation('"C"'), to_regcollation('absent'), pg_collation_actual_version(950);
+SELECT datname = current_database() FROM pg_database
+    WHERE oid IN (SELECT pg_tablespace_databases(1663)) AND datname = current_database();
+SELECT count(*) FROM pg_tablespace_databases(1663) AS listed WHERE listed IS NULL;
+SELECT count(*) FROM pg_extension_update_paths('plpgsql');
+SELECT makeaclitem(0, 'pg_monitor'::regrole, 'select', false)::text, makeaclitem('pg_monitor'::regrole, 'pg_monitor'::regrole, 'UPDATE', true)::text;
+SELECT makeaclitem(0, 0, 'READ', false);
+SELECT has_parameter_privilege('work_mem', 'SET'), has_parameter_privilege('pg_monitor', 'work_mem', 'ALTER SYSTEM');
+SELECT has_parameter_privilege('work_mem', 'USAGE');
+SELECT count(*) FROM pg_foreign_server WHERE has_server_privilege(oid, 'USAGE');
+SELECT has_server_privilege('absent', 'USAGE');
+SELECT has_foreign_data_wrapper_privilege('absent', 'USAGE');
