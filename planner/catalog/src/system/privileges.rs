@@ -4,7 +4,7 @@ use meridian_planner_base::catalog_types::CatalogType;
 use meridian_planner_base::error::SqlError;
 use meridian_planner_logical::functions::identifiers::ObjectLookup;
 use meridian_proto::object::ObjectKind;
-use meridian_proto::role::{EVERYBODY, ObjectClass, Privileges};
+use meridian_proto::role::{EVERYBODY, ObjectClass, Privileges, Role};
 use meridian_proto::sqlstate::{INVALID_PARAMETER_VALUE, UNDEFINED_COLUMN, UNDEFINED_OBJECT};
 use meridian_proto::{DatabaseId, RoleId};
 
@@ -84,9 +84,15 @@ fn actor(context: &SystemCallContext, arguments: &RowArguments, count: usize) ->
         return Ok(EffectiveRole::clone(&catalog.actor));
     }
     let oid = exact_object(context, arguments, 0, CatalogType::Regrole)?.unwrap_or_default();
-    let role = catalog.view.roles().find(|role| role.id == RoleId(oid));
+    let id = RoleId(oid);
+    if let Some(role) = catalog.view.roles().find(|role| role.id == id) {
+        return Ok(EffectiveRole::of_role(&catalog.view, &role));
+    }
+
+    // A predefined role has no entry in the catalog, and no attributes.
     let missing = || SqlError::new(UNDEFINED_OBJECT, format!("role with OID {oid} does not exist"));
-    role.map(|role| EffectiveRole::of_role(&catalog.view, &role)).ok_or_else(missing)
+    let name = role_name(&catalog.view, id).ok_or_else(missing)?;
+    Ok(EffectiveRole::of_role(&catalog.view, &Role { id, name, ..Role::default() }))
 }
 
 fn always(arguments: &RowArguments, known: &[&str]) -> Result<CatalogValue, SqlError> {

@@ -28,7 +28,7 @@ SELECT pg_describe_object('pg_class'::regclass, 'sites'::regclass, 9), pg_descri
 CREATE INDEX by_hash ON sites USING hash ("Full name");
 SELECT property, pg_index_has_property('sites_pkey', property), pg_index_has_property('by_hash', property), pg_index_has_property('sites', property)
     FROM unnest(ARRAY['clusterable', 'index_scan', 'bitmap_scan', 'BACKWARD_SCAN', 'other']) property ORDER BY 1;
-CREATE SEQUENCE countdown AS smallint INCREMENT -2 MINVALUE 1 MAXVALUE 9 CYCLE;
+CREATE SEQUENCE countdown INCREMENT -2 MINVALUE 1 MAXVALUE 9 CYCLE;
 SELECT * FROM pg_sequence_parameters('countdown'::regclass);
 SELECT pg_sequence_parameters('sites_id_seq'::regclass), (pg_sequence_parameters('sites_id_seq'::regclass)).maximum_value;
 SELECT to_regcollation('swedish'), to_regcollation('"C"'), to_regcollation('absent'), pg_collation_actual_version(950);
@@ -38,8 +38,15 @@ SELECT count(*) FROM pg_tablespace_databases(1663) AS listed WHERE listed IS NUL
 SELECT count(*) FROM pg_extension_update_paths('plpgsql');
 SELECT makeaclitem(0, 'pg_monitor'::regrole, 'select', false)::text, makeaclitem('pg_monitor'::regrole, 'pg_monitor'::regrole, 'UPDATE', true)::text;
 SELECT makeaclitem(0, 0, 'READ', false);
+--> error 22023
 SELECT has_parameter_privilege('work_mem', 'SET'), has_parameter_privilege('pg_monitor', 'work_mem', 'ALTER SYSTEM');
 SELECT has_parameter_privilege('work_mem', 'USAGE');
+--> error 22023
 SELECT count(*) FROM pg_foreign_server WHERE has_server_privilege(oid, 'USAGE');
 SELECT has_server_privilege('absent', 'USAGE');
+--> error 42704
 SELECT has_foreign_data_wrapper_privilege('absent', 'USAGE');
+--> error 42704
+
+-- A predefined role can be asked about like any other.
+SELECT has_table_privilege('pg_read_all_data', 'sites', 'SELECT'), has_table_privilege('pg_monitor', 'sites', 'SELECT');
