@@ -115,7 +115,8 @@ impl<'a> StagedFile<'a> {
     }
 
     /// The least number of minutes by which the table has the first rows later than the file. Rows beyond the table's
-    /// last time do not count, since the file may have grown. Constant values would match at any distance.
+    /// last time do not count, since the file may have grown. Series that keep their values would match at any
+    /// distance, and a few rows may match by chance, so those count only at the table's start.
     pub(super) async fn find_shift(&self) -> Result<Option<i32>, CommandFailure> {
         let TargetTable { client, name: table, .. } = self.target;
         let Some((column, value)) = self.find_time() else { return Ok(None) };
@@ -145,7 +146,10 @@ impl<'a> StagedFile<'a> {
             )
             SELECT _load_minutes FROM _load_shifted LEFT JOIN _load_stored USING (_load_time, _load_text)
             WHERE _load_time <= (SELECT max({time}) FROM {table} WHERE {within}) GROUP BY 1
-            HAVING count(_load_stored._load_time) = count(*) AND count(DISTINCT _load_text) > 1
+            HAVING count(_load_stored._load_time) = count(*)
+                AND count(DISTINCT _load_text) > (SELECT max(n) FROM (
+                    SELECT count(*) AS n FROM _load_shifted GROUP BY _load_minutes, _load_time) AS at_one_time)
+                AND (count(*) = {SHIFTED_ROWS} OR min(_load_time) = (SELECT min({time}) FROM {table} WHERE {within}))
             ORDER BY abs(_load_minutes) LIMIT 1"
         );
         let found = client.query_opt(&query, &[]).await.map_err(|error| self.reject(&error))?;

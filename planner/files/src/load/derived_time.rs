@@ -191,7 +191,10 @@ fn find_prefixed_day(columns: &[PartColumn], options: &LoadOptions) -> Option<Ti
             parts.push(PartColumn { stem: stem.to_owned(), ..column.clone() });
         }
     }
-    find_day(&parts, options)
+    let recipe = find_day(&parts, options)?;
+
+    // A year alone, such as `birth_year`, seldom is the time of its row. The letter of `iyear` only names a type.
+    (recipe.len() > 1 || prefix.len() <= 1).then_some(recipe)
 }
 
 /// Periods below a label with further words, such as `REF_DATE`.

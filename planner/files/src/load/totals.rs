@@ -1,5 +1,6 @@
 //! The rows at the end of a report that sum up the others. As data, they would double every sum.
 
+use super::dates::DateShape;
 use super::row_batch::{RowBatch, RowSpan};
 
 const TOTAL_WORDS: [&str; 8] = ["total", "totals", "grand total", "sum", "summe", "gesamt", "totale", "totaal"];
@@ -17,23 +18,28 @@ pub(super) struct SummaryRows {
     /// Their number in the file. `--unpivot` makes several rows of each.
     pub count: usize,
     last_line: u64,
+    /// Whether rows of data begin with a date.
+    has_leading_dates: bool,
 }
 
 impl SummaryRows {
     pub(super) fn add(&mut self, batch: &RowBatch) {
+        let begins_with_date = |row: &RowSpan| DateShape::of(first_value(batch, row)).is_some();
+        let has_leading_dates = self.has_leading_dates || batch.rows.first().is_some_and(begins_with_date);
+
         let is_data = |row: &RowSpan| {
             let value = first_value(batch, row);
-            !names_totals(value) && !is_one_of(value, &OTHER_WORDS)
+            !names_totals(value, has_leading_dates) && !is_one_of(value, &OTHER_WORDS)
         };
         let start = batch.rows.iter().rposition(is_data).map_or(0, |last| last + 1);
         if start > 0 {
-            *self = Self { follows_data: true, ..Self::default() };
+            *self = Self { follows_data: true, has_leading_dates, ..Self::default() };
         }
 
         for row in &batch.rows[start..] {
             let value = first_value(batch, row);
             self.first.get_or_insert_with(|| (row.line, value.to_vec()));
-            self.has_totals |= names_totals(value);
+            self.has_totals |= names_totals(value, has_leading_dates);
             self.count += usize::from(row.line != self.last_line);
             self.last_line = row.line;
         }
@@ -45,9 +51,9 @@ fn first_value<'a>(batch: &'a RowBatch, row: &RowSpan) -> &'a [u8] {
     values.find(|value| !value.is_empty()).unwrap_or_default()
 }
 
-/// Other words may stand before `Total`, as in `Transactions Total`.
-fn names_totals(value: &[u8]) -> bool {
-    is_one_of(value, &TOTAL_WORDS) || value.to_ascii_lowercase().ends_with(b" total")
+/// In the place of a date, other words may stand before `Total`. Elsewhere `Bilirubin total` is a name like any other.
+fn names_totals(value: &[u8], replaces_date: bool) -> bool {
+    is_one_of(value, &TOTAL_WORDS) || replaces_date && value.to_ascii_lowercase().ends_with(b" total")
 }
 
 /// A colon or a bracket may follow the word, as in `Total (12 shops)`.

@@ -112,6 +112,8 @@ async fn a_row_of_totals_is_left_out_or_loaded_on_request() {
 
     site.write("account", "day,n\n2024-01-01,1\n2024-01-02,2\nPayments Total,3\n");
     site.assert_fails("account", "line 4: this row looks like totals");
+    let results = "test,day\nSodium,2024-01-01\nGlucose,2024-01-01\nBilirubin total,2024-01-01\n";
+    assert_eq!(site.rows_of("results", results, "").await.len(), 3);
 
     site.write("report", "shop,n\nnorth,1\nsouth,3\nTotal (2 shops),4\nAverage,2\n");
     site.assert_fails("report", "line 4: this row looks like totals: use --skip-footer 2");

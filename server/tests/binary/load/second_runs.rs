@@ -379,6 +379,26 @@ async fn a_forgotten_zone_is_noticed_without_a_list() {
 }
 
 #[tokio::test]
+async fn values_that_recur_are_no_sign_of_a_forgotten_zone() {
+    let site = LoadSite::start().await;
+    site.sql
+        .run(
+            "CREATE TABLE steady (time timestamptz NOT NULL, device text, up int);
+             INSERT INTO steady SELECT timestamptz '2024-01-01Z' + n * interval '1 hour', device, 1
+             FROM generate_series(0, 23) n, unnest(ARRAY['a', 'b']) device;
+             CREATE TABLE switch (time timestamptz NOT NULL, state int);
+             INSERT INTO switch VALUES ('2024-01-01 21:00Z', 1), ('2024-01-01 22:00Z', 0), ('2024-01-01 23:00Z', 1)",
+        )
+        .await;
+
+    let steady: String = (10..22).map(|hour| format!("2024-01-02 {hour}:00,a,1\n2024-01-02 {hour}:00,b,1\n")).collect();
+    assert_eq!(site.rows_of("steady", &format!("time,device,up\n{steady}"), "").await.len(), 72);
+
+    let switch = "time,state\n2024-01-02 00:00,0\n2024-01-02 01:00,1\n2024-01-02 02:00,1\n";
+    assert_eq!(site.rows_of("switch", switch, "").await.len(), 6);
+}
+
+#[tokio::test]
 async fn rows_that_a_trigger_has_changed_are_not_doubled() {
     let site = LoadSite::start().await;
     site.sql

@@ -60,6 +60,8 @@ async fn a_time_in_parts_or_in_a_rare_spelling_partitions_the_table() {
     }
     assert_eq!(site.sql.one("SELECT count(*) FROM timescaledb_information.hypertables").await, cases.len().to_string());
 
+    assert_eq!(site.rows_of("people", "name,birth_year\nx,1980\n", "").await, ["x|1980"]);
+
     // Later files fill the added column too, and a table without it stays as it is.
     site.write("later", "Date,Time,v\n2024-02-01,11:00:00,2\n");
     site.load("later --table f0 --timezone -04:00");
