@@ -66,7 +66,9 @@ impl NotificationBroker {
 
     /// Follows the other nodes while sessions listen, and trims the own log. Runs until it is dropped.
     pub async fn run(&self) {
-        let (mut reads, mut reading) = (FuturesUnordered::new(), HashSet::new());
+        let mut reads = FuturesUnordered::new();
+        let mut reading = HashSet::new();
+        let mut views = self.peers.cluster.catalog.subscribe();
         loop {
             self.state().log.trim(self.queue_bytes_max, Instant::now());
             for node in self.nodes_to_read().into_iter().filter(|node| reading.insert(*node)) {
@@ -80,6 +82,8 @@ impl NotificationBroker {
             tokio::select! {
                 Some(node) = reads.next() => { reading.remove(&node); }
                 () = self.subscribed.notified() => {}
+                // A node that stops waits only for the followers that it knows, so a new one is followed at once.
+                Ok(()) = views.changed() => {}
                 () = sleep(POLL) => {}
             }
         }

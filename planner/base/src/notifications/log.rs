@@ -69,7 +69,8 @@ impl NotificationLog {
             notifications.push(Notification::clone(notification));
         }
         let is_last = self.is_closed && start + notifications.len() as u64 == end;
-        if is_last {
+        // A follower without a position may have just learned of this process, and then reads again from the start.
+        if is_last && request.position.is_some() {
             self.followers.remove(&request.follower);
         } else {
             self.followers.insert(request.follower, now);
@@ -85,6 +86,19 @@ pub(super) fn size_bytes(notification: &Notification) -> usize {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_closed_log_waits_for_a_follower_that_has_only_asked_for_its_end() {
+        let now = Instant::now();
+        let mut log = NotificationLog { is_closed: true, ..NotificationLog::default() };
+        log.append(Arc::default(), now);
+
+        log.read(&ReadNotificationsRequest::default(), 1, now);
+        assert!(log.has_followers());
+
+        log.read(&ReadNotificationsRequest { position: Some(0), ..Default::default() }, 1, now);
+        assert!(!log.has_followers());
+    }
 
     #[test]
     fn entries_are_dropped_by_size_and_by_age() {
