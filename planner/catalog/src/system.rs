@@ -47,7 +47,10 @@ mod standard_usage;
 
 mod call;
 mod privileges;
+mod catalog_objects;
 mod descriptions;
+mod identities;
+mod addresses;
 mod tool_functions;
 mod functions;
 

@@ -78,6 +78,10 @@ pub(super) fn name_of(catalog: &StatementCatalog, oid: u32) -> Option<&'static s
     all().find(|extension| extension.oid == oid && is_installed(catalog, extension)).map(|extension| extension.name)
 }
 
+pub(super) fn oid_of(catalog: &StatementCatalog, name: &str) -> Option<u32> {
+    all().find(|extension| extension.name == name && is_installed(catalog, extension)).map(|extension| extension.oid)
+}
+
 /// The OID and the comment of each installed extension.
 pub(super) fn comments(catalog: &StatementCatalog) -> impl Iterator<Item = (u32, &'static str)> {
     all().filter(|extension| is_installed(catalog, extension)).map(|extension| (extension.oid, extension.about))

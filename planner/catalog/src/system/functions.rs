@@ -16,6 +16,7 @@ use meridian_proto::sqlstate::{INSUFFICIENT_PRIVILEGE, INTERNAL_ERROR, INVALID_P
 use meridian_proto::{RoleId, TableId};
 use sqlparser::tokenizer::Token;
 
+use super::addresses::find_address;
 use super::call::SystemParameter::{Flag, Number, Object, Text};
 use super::call::SystemReturnType::{Flag as GivesFlag, Integer, Of, Text as GivesText, TextArray, Time};
 use super::call::{
@@ -25,6 +26,7 @@ use super::constants::{EXTENSION_ABOUT, EXTENSION_OID};
 use super::descriptions::describe_object;
 use super::expressions::ExpressionDeparser;
 use super::fixed::FunctionRow;
+use super::identities::{identify, identify_as_address};
 use super::objects::{StatementObjects, function_by_oid};
 use super::privileges::PRIVILEGES;
 use super::relations::schemas as all_schemas;
@@ -248,6 +250,9 @@ static FUNCTIONS: &[SystemFunction] = &[
     }),
     strict("pg_export_snapshot", &[], 0, GivesText, export_snapshot),
     strict("pg_describe_object", &[Number, Number, Number], 3, GivesText, describe_object),
+    strict("_identify_object", &[Number, Number, Number], 3, GivesText, identify),
+    strict("_identify_object_as_address", &[Number, Number, Number], 3, GivesText, identify_as_address),
+    strict("_object_address", &[Text, Text, Text], 3, GivesText, find_address),
     strict("inet_server_addr", &[], 0, GivesText, |context, _| {
         Ok(context.environment.settings().text("listen_addresses").into())
     }),

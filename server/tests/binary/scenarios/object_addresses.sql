@@ -1,0 +1,56 @@
+-- Objects have identities and addresses that do not depend on the search path.
+CREATE TABLE "My sites" (id serial PRIMARY KEY, "a ""b"", \c" text DEFAULT 'x' CONSTRAINT "not, empty" CHECK ("a ""b"", \c" <> ''));
+CREATE VIEW names AS SELECT id FROM "My sites";
+CREATE MATERIALIZED VIEW ids AS SELECT id FROM "My sites";
+CREATE DOMAIN short AS text CONSTRAINT fits CHECK (length(VALUE) < 9);
+CREATE TYPE mood AS ENUM ('calm');
+CREATE COLLATION swedish (provider = icu, locale = 'sv');
+CREATE FUNCTION pass() RETURNS trigger LANGUAGE plpgsql AS 'BEGIN RETURN NEW; END';
+CREATE FUNCTION many(int, text, varchar[], mood, numeric, timestamptz, OUT n int) LANGUAGE sql AS 'SELECT 1';
+CREATE PROCEDURE tidy(short) LANGUAGE plpgsql AS 'BEGIN END';
+CREATE TRIGGER edited BEFORE UPDATE ON "My sites" FOR EACH ROW EXECUTE FUNCTION pass();
+CREATE POLICY first ON "My sites" USING (id = 1);
+CREATE TABLE asked (n serial, kind text, names text[], arguments text[] DEFAULT '{}');
+INSERT INTO asked (kind, names) VALUES ('table', ARRAY['My sites']), ('view', '{s,names}'), ('materialized view', '{ids}'),
+    ('index', ARRAY['My sites_pkey']), ('sequence', ARRAY['My sites_id_seq']),
+    ('table column', ARRAY['s', 'My sites', 'a "b", \c']), ('default value', ARRAY['My sites', 'id']),
+    ('table constraint', ARRAY['My sites', 'not, empty']), ('rule', '{names,_RETURN}'),
+    ('trigger', ARRAY['My sites', 'edited']), ('policy', ARRAY['My sites', 'first']), ('function', '{pass}'),
+    ('type', '{short}'), ('type', '{s.mood[]}'), ('type', '{int}'), ('type', '{text[]}'), ('type', '{numeric}'),
+    ('type', '{names}'), ('collation', '{swedish}'), ('schema', '{s}'), ('role', '{pg_monitor}'), ('extension', '{plpgsql}');
+INSERT INTO asked (kind, names, arguments) VALUES ('domain constraint', '{short}', '{fits}'), ('procedure', '{s,tidy}', '{short}'),
+    ('function', '{many}', '{int,text,varchar[],mood,numeric,timestamptz}');
+CREATE VIEW found AS SELECT n, a.* FROM asked, pg_get_object_address(kind, names, arguments) a;
+
+SELECT classid::regclass, objsubid, i.* FROM found, pg_identify_object(classid, objid, objsubid) i ORDER BY n;
+SELECT i.* FROM found, pg_identify_object_as_address(classid, objid, objsubid) i ORDER BY n;
+SELECT pg_describe_object(classid, objid, objsubid) FROM found WHERE n NOT IN (24, 25) ORDER BY n;
+SELECT (pg_identify_object('pg_class'::regclass, 'names'::regclass, 1)).type;
+SELECT identity FROM pg_identify_object('pg_class'::regclass, 1, 0);
+
+-- Each address leads back to its object, also under another search path.
+CREATE TABLE kept AS SELECT * FROM found;
+SET search_path = pg_catalog;
+SELECT count(*) FROM s.kept f, pg_identify_object_as_address(f.classid, f.objid, f.objsubid) i,
+    pg_get_object_address(i.type, i.object_names, i.object_args) a
+    WHERE (a.classid, a.objid, a.objsubid) = (f.classid, f.objid, f.objsubid);
+SET search_path = s;
+
+SELECT * FROM pg_get_object_address('table', '{names}', '{}');
+--> error 42809
+SELECT * FROM pg_get_object_address('table', '{absent}', '{}');
+--> error 42P01
+SELECT * FROM pg_get_object_address('table column', '{asked,absent}', '{}');
+--> error 42703
+SELECT * FROM pg_get_object_address('trigger', '{asked,absent}', '{}');
+--> error 42704
+SELECT * FROM pg_get_object_address('trigger', '{asked}', '{}');
+--> error 42601
+SELECT * FROM pg_get_object_address('procedure', '{pass}', '{}');
+--> error 42809
+SELECT * FROM pg_get_object_address('table', '{}', '{}');
+--> error 22023
+SELECT * FROM pg_get_object_address('table', '{NULL}', '{}');
+--> error 22023
+SELECT * FROM pg_get_object_address('chair', '{asked}', '{}');
+--> error 22023
