@@ -1,6 +1,6 @@
-//! Of the inner rows before its first outer row, an as-of join needs only the last ones of each series. A search for
-//! the ends of series finds these, so the inner scan reads only the times of the outer rows. The same holds for the
-//! earliest partners, and the inner rows after the last outer row.
+//! An as-of join's inner scan reads only the times of the outer rows. A partner may be older than all of those, so a
+//! search for the ends of series adds the last few earlier rows of each series. For the earliest partners, it adds the
+//! first few later rows.
 
 use std::sync::Arc;
 

@@ -736,7 +736,8 @@ fn find_top<'a>(rows: &'a [TextRecord], may_have_title: bool, options: &LoadOpti
     if let Some(next) = second
         && !(has_header && options.rows_after_header == 0 && describes_columns(top, next))
     {
-        let (lines, rows) = (next.line - 1, options.rows_after_header + 1);
+        let lines = next.line - 1;
+        let rows = options.rows_after_header + 1;
         let flags = format!("use --skip {lines} if it has the names, --skip-after-header {rows} if it has units");
         let reason = format!("this looks like a second header: {flags}, or --header yes if it is data");
         return Err(malformed(next.line, &reason));

@@ -52,7 +52,7 @@ pub(super) enum ValueSpelling {
     Clock,
     Zone,
     NoZone,
-    /// More than six decimals, or an exponent that may make them.
+    /// A time that may be finer than microseconds: it has more than six decimals, or an exponent.
     Nanoseconds,
     /// A date with more than nine decimals.
     BeyondNanoseconds,

@@ -100,7 +100,8 @@ impl NearestRows {
         names: &NameGenerator,
     ) -> Result<(LogicalPlan, Vec<Expr>)> {
         let Self { rows, values, time, partners, terms, own } = self;
-        let (mut of_outer, mut of_inner) = (Vec::new(), Vec::new());
+        let mut of_outer = Vec::new();
+        let mut of_inner = Vec::new();
         let column = |expr: Expr, computed: &mut Vec<Expr>| match expr {
             Expr::Column(column) => column,
             expr => {
