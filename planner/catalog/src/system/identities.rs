@@ -120,7 +120,8 @@ fn identify_standalone(objects: &StatementObjects, kind: StandaloneKind, oid: u3
             let collation = collations::by_oid(catalog, oid)?;
             let text = qualified(&collation.namespace, &collation.name);
             let names = vec![collation.namespace.clone(), collation.name.clone()];
-            return Some(Identity { schema: Some(collation.namespace.clone()), text, names, ..identity });
+            let schema = Some(collation.namespace.clone());
+            return Some(Identity { schema, name: Some(collation.name.clone()), text, names, ..identity });
         }
         StandaloneKind::Schema => schemas(catalog).into_iter().find(|(known, _)| *known == oid)?.1,
         StandaloneKind::Role => role_name(&catalog.view, RoleId(oid))?,
