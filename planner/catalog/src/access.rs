@@ -6,6 +6,7 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
 use meridian_planner_base::error::SqlError;
+use meridian_planner_base::settings::search_path::schemas_of_path;
 use meridian_planner_binder::statement::{ColumnUses, TableUse};
 use meridian_planner_logical::relations::UncheckedRelations;
 use meridian_planner_syntax::name::QualifiedName;
@@ -215,6 +216,15 @@ impl StatementCatalog {
             policy_subject: self.subject_within(view),
             ..self.clone()
         }
+    }
+
+    /// The catalog for names that a view's query looks up while it runs. `None` if this one has the session's path.
+    pub(crate) fn with_session_path(&self) -> Option<Self> {
+        if !self.is_in_view {
+            return None;
+        }
+        let search_path = schemas_of_path(self.settings().text("search_path"), &self.actor.name);
+        (search_path != self.search_path).then(|| Self { search_path, ..self.clone() })
     }
 
     /// The catalog whose actor needs the privileges on the relations that a query names.

@@ -52,7 +52,7 @@ pub(crate) fn find(
         return Some(function);
     }
     let function = FUNCTIONS.iter().chain(PRIVILEGES).chain(TOOL_FUNCTIONS).find(|function| function.name == name)?;
-    let objects = StatementObjects::new(catalog.clone());
+    let objects = StatementObjects::new(catalog.with_session_path().unwrap_or_else(|| catalog.clone()));
     Some(Arc::new(of_statement(function, SystemCallContext { objects, environment: Arc::clone(environment) })))
 }
 

@@ -29,11 +29,17 @@ pub(crate) struct StatementObjects {
     pub catalog: StatementCatalog,
     /// Relations that are not built in.
     relations: OnceLock<Arc<[RelationRow]>>,
+    /// The same objects by the session's search path, if `catalog` has another one.
+    in_session: OnceLock<Option<Arc<Self>>>,
 }
 
 impl StatementObjects {
     pub(crate) fn new(catalog: StatementCatalog) -> Self {
-        Self { catalog, relations: OnceLock::new() }
+        Self { catalog, relations: OnceLock::new(), in_session: OnceLock::new() }
+    }
+
+    fn objects_in_session(&self) -> Option<&Arc<Self>> {
+        self.in_session.get_or_init(|| self.catalog.with_session_path().map(Self::new).map(Arc::new)).as_ref()
     }
 
     pub(super) fn relations(&self) -> &[RelationRow] {
@@ -98,6 +104,26 @@ impl StatementObjects {
             self.relation(oid & !ARRAY_OID_BIT).filter(|relation| relation.has_rows() || relation.is_materialized())?;
         Some(self.relation_name(relation.oid)? + if oid == relation.oid { "" } else { "[]" })
     }
+
+    fn name_on_path(&self, catalog_type: CatalogType, oid: u32) -> Option<String> {
+        match catalog_type {
+            CatalogType::Regclass => self.relation_name(oid),
+            CatalogType::Regtype => {
+                enums::name_of(&self.catalog, oid).or_else(|| type_name(oid, None)).or_else(|| self.row_type_name(oid))
+            }
+            CatalogType::Regproc | CatalogType::Regprocedure => function_by_oid(oid)
+                .map(shown_function)
+                .or_else(|| user_routines::routine_name(&self.catalog, oid, catalog_type == CatalogType::Regprocedure)),
+            CatalogType::Regnamespace => {
+                schemas(&self.catalog).into_iter().find(|(known, _)| *known == oid).map(|(_, name)| quoted(&name))
+            }
+            CatalogType::Regcollation => {
+                collations::by_oid(&self.catalog, oid).map(|own| collations::shown(&self.catalog, &own))
+            }
+            CatalogType::Regrole => role_name(&self.catalog.view, RoleId(oid)).map(|name| quoted(&name)),
+            _ => None,
+        }
+    }
 }
 
 impl ObjectLookup for StatementObjects {
@@ -154,24 +180,15 @@ impl ObjectLookup for StatementObjects {
         }
     }
 
+    /// Within a view a name may be read again by either search path, so it has its schema if one of them needs that.
     fn name(&self, catalog_type: CatalogType, oid: u32) -> Result<Option<String>, SqlError> {
-        Ok(match catalog_type {
-            CatalogType::Regclass => self.relation_name(oid),
-            CatalogType::Regtype => {
-                enums::name_of(&self.catalog, oid).or_else(|| type_name(oid, None)).or_else(|| self.row_type_name(oid))
-            }
-            CatalogType::Regproc | CatalogType::Regprocedure => function_by_oid(oid)
-                .map(shown_function)
-                .or_else(|| user_routines::routine_name(&self.catalog, oid, catalog_type == CatalogType::Regprocedure)),
-            CatalogType::Regnamespace => {
-                schemas(&self.catalog).into_iter().find(|(known, _)| *known == oid).map(|(_, name)| quoted(&name))
-            }
-            CatalogType::Regcollation => {
-                collations::by_oid(&self.catalog, oid).map(|own| collations::shown(&self.catalog, &own))
-            }
-            CatalogType::Regrole => role_name(&self.catalog.view, RoleId(oid)).map(|name| quoted(&name)),
-            _ => None,
-        })
+        let in_session = self.objects_in_session().and_then(|objects| objects.name_on_path(catalog_type, oid));
+        Ok(self.name_on_path(catalog_type, oid).into_iter().chain(in_session).max_by_key(String::len))
+    }
+
+    fn in_session(&self) -> Option<Arc<dyn ObjectLookup>> {
+        let objects: Arc<Self> = Arc::clone(self.objects_in_session()?);
+        Some(objects)
     }
 }
 

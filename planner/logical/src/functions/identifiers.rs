@@ -42,6 +42,11 @@ pub trait ObjectLookup: fmt::Debug + Send + Sync {
 
     /// Whether the name of a type means citext, unless a user's type has it.
     fn finds_citext(&self, name: &QualifiedName) -> bool;
+
+    /// Within a view, the lookup by the session's search path, which computed names follow.
+    fn in_session(&self) -> Option<Arc<dyn ObjectLookup>> {
+        None
+    }
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]

@@ -80,11 +80,13 @@ impl QueryLowering<'_> {
             (ExprType::Catalog(CatalogType::Char), _) => self.kernel("left", vec![text, LoweredExpr::constant(1)])?,
             (ExprType::Catalog(CatalogType::Name), _) => LoweredExpr::text(round_time(text.expr, TypeModifier::Name)),
             (ExprType::Catalog(catalog_type), None) if catalog_type.is_named() => {
-                let direction = if text.literal().is_some() { OidDirection::Read } else { OidDirection::CheckedRead };
-                LoweredExpr::new(
-                    identify(self.catalog().objects(), direction, *catalog_type, text.expr),
-                    catalog_type.arrow(),
-                )
+                let objects = self.catalog().objects();
+                let (objects, direction) = if text.literal().is_some() {
+                    (objects, OidDirection::Read)
+                } else {
+                    (objects.in_session().unwrap_or(objects), OidDirection::CheckedRead)
+                };
+                LoweredExpr::new(identify(objects, direction, *catalog_type, text.expr), catalog_type.arrow())
             }
             (ExprType::Catalog(catalog_type), None) if catalog_type.arrow() == DataType::Utf8 => text,
             (ExprType::Catalog(catalog_type), None) => read(text, SqlType::Int8).arrow_cast(&catalog_type.arrow()),

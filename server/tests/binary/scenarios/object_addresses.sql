@@ -54,3 +54,16 @@ SELECT * FROM pg_get_object_address('table', '{NULL}', '{}');
 --> error 22023
 SELECT * FROM pg_get_object_address('chair', '{asked}', '{}');
 --> error 22023
+
+-- The functions and computed names of a view follow the search path of its reader.
+CREATE VIEW looked_up AS SELECT to_regclass('names') IS NOT NULL AS is_found, pg_table_is_visible('s.names'::regclass),
+    format_type('s.mood'::regtype, NULL), pg_describe_object('pg_class'::regclass, 's.names'::regclass, 0);
+CREATE VIEW computed AS SELECT names[1]::regclass = 's.ids'::regclass AS is_found FROM asked WHERE n = 3;
+CREATE VIEW read_again AS SELECT to_regclass(oid::regclass::text) = oid AS is_found, pg_relation_size('asked'::regclass) >= 0 AS has_size
+    FROM pg_class WHERE oid = 'asked'::regclass;
+SELECT * FROM looked_up, computed, read_again;
+SET search_path = public;
+SELECT * FROM s.looked_up, s.read_again;
+SELECT * FROM s.computed;
+--> error 42P01
+SET search_path = s;
