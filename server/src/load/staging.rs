@@ -116,7 +116,8 @@ impl<'a> StagedFile<'a> {
 
     /// The least number of minutes by which the table has the first rows later than the file. Rows beyond the table's
     /// last time do not count, since the file may have grown. Series that keep their values would match at any
-    /// distance, and a few rows may match by chance, so those count only at the table's start.
+    /// distance, and a few rows may match by chance, so those count only at the table's start. Rows that all have one
+    /// time cannot show a change of their values, and count if no other distance fits.
     pub(super) async fn find_shift(&self) -> Result<Option<i32>, CommandFailure> {
         let TargetTable { client, name: table, .. } = self.target;
         let Some((column, value)) = self.find_time() else { return Ok(None) };
@@ -143,13 +144,17 @@ impl<'a> StagedFile<'a> {
             ), _load_stored AS (
                 SELECT {time} AS _load_time, ROW({names})::text AS _load_text FROM {table}
                 WHERE {within} AND {time} IN (SELECT _load_time FROM _load_shifted)
+            ), _load_matches AS (
+                SELECT _load_minutes, count(DISTINCT _load_text) AS text_count
+                FROM _load_shifted LEFT JOIN _load_stored USING (_load_time, _load_text)
+                WHERE _load_time <= (SELECT max({time}) FROM {table} WHERE {within}) GROUP BY 1
+                HAVING count(_load_stored._load_time) = count(*) AND (count(*) = {SHIFTED_ROWS}
+                    OR min(_load_time) = (SELECT min({time}) FROM {table} WHERE {within}))
             )
-            SELECT _load_minutes FROM _load_shifted LEFT JOIN _load_stored USING (_load_time, _load_text)
-            WHERE _load_time <= (SELECT max({time}) FROM {table} WHERE {within}) GROUP BY 1
-            HAVING count(_load_stored._load_time) = count(*)
-                AND count(DISTINCT _load_text) > (SELECT max(n) FROM (
+            SELECT _load_minutes FROM _load_matches
+            WHERE text_count > (SELECT max(n) FROM (
                     SELECT count(*) AS n FROM _load_shifted GROUP BY _load_minutes, _load_time) AS at_one_time)
-                AND (count(*) = {SHIFTED_ROWS} OR min(_load_time) = (SELECT min({time}) FROM {table} WHERE {within}))
+                OR text_count = {SHIFTED_ROWS} AND (SELECT count(*) FROM _load_matches) = 1
             ORDER BY abs(_load_minutes) LIMIT 1"
         );
         let found = client.query_opt(&query, &[]).await.map_err(|error| self.reject(&error))?;

@@ -379,6 +379,22 @@ async fn a_forgotten_zone_is_noticed_without_a_list() {
 }
 
 #[tokio::test]
+async fn a_forgotten_zone_is_noticed_among_many_series() {
+    let site = LoadSite::start().await;
+    site.sql
+        .run(
+            "CREATE TABLE fleet (time timestamptz NOT NULL, device int, n int);
+             INSERT INTO fleet SELECT timestamptz '2024-01-02 10:00+01' + n / 20 * interval '1 hour', n % 20, n
+             FROM generate_series(0, 59) n",
+        )
+        .await;
+
+    let rows: String = (0..60).map(|n| format!("2024-01-02 {}:00,{},{n}\n", 10 + n / 20, n % 20)).collect();
+    site.write("fleet", format!("time,device,n\n{rows}"));
+    site.assert_fails("fleet", "60 minutes earlier");
+}
+
+#[tokio::test]
 async fn values_that_recur_are_no_sign_of_a_forgotten_zone() {
     let site = LoadSite::start().await;
     site.sql
