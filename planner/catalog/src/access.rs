@@ -218,13 +218,13 @@ impl StatementCatalog {
         }
     }
 
-    /// The catalog for names that a view's query looks up while it runs. `None` if this one has the session's path.
+    /// The catalog for names that a view's query looks up while it runs. `None` outside of views.
     pub(crate) fn with_session_path(&self) -> Option<Self> {
         if !self.is_in_view {
             return None;
         }
         let search_path = schemas_of_path(self.settings().text("search_path"), &self.actor.name);
-        (search_path != self.search_path).then(|| Self { search_path, ..self.clone() })
+        Some(Self { search_path, is_in_view: false, view_owner: None, ..self.clone() })
     }
 
     /// The catalog whose actor needs the privileges on the relations that a query names.

@@ -166,6 +166,8 @@ pub(crate) struct QueryLowering<'a> {
     is_in_policy: bool,
     /// Whether values are written in the default format instead of the session's.
     writes_default_format: bool,
+    /// Whether a literal, or a part of one, is being read. The reader of a view or a policy cannot redirect its names.
+    reads_literal: bool,
     /// The calls so far of the session value at hand; `None` outside of one.
     session_inputs: Option<Vec<SessionInput>>,
 }
@@ -250,6 +252,7 @@ impl<'a> QueryLowering<'a> {
             has_awaited_calls: false,
             has_seed: false,
             writes_default_format: false,
+            reads_literal: false,
             interleaved: Vec::new(),
             height: 0,
             infinite_times: InfiniteTimes::default(),

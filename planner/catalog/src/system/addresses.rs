@@ -53,8 +53,11 @@ pub(super) fn find_address(context: &SystemCallContext, arguments: &RowArguments
         "policy" => ("pg_policy", find_part(objects, PartKind::Policy, &names)?),
         "domain constraint" => ("pg_constraint", find_domain_check(objects, first, &types)?),
         "function" | "procedure" | "aggregate" | "routine" => ("pg_proc", find_routine(objects, kind, &names, &types)?),
-        "type" => ("pg_type", objects.find(CatalogType::Regtype, first)?),
         "collation" => ("pg_collation", objects.find(CatalogType::Regcollation, &join_names(&names))?),
+        "schema" | "role" | "extension" | "type" if names.len() > 1 => {
+            return Err(invalid("name list length must be exactly 1"));
+        }
+        "type" => ("pg_type", objects.find(CatalogType::Regtype, first)?),
         "schema" => ("pg_namespace", objects.find(CatalogType::Regnamespace, &join_names(&names))?),
         "role" => ("pg_authid", objects.find(CatalogType::Regrole, &join_names(&names))?),
         "extension" => {

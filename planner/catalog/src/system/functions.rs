@@ -40,6 +40,9 @@ use crate::actor::role_name;
 use crate::relation::TableOrChunk;
 use crate::statement_catalog::StatementCatalog;
 
+/// PostgreSQL declares these with a `regclass`, so a name in a view means the relation that it meant at first.
+const TAKE_REGCLASS: [&str; 3] = ["pg_relation_is_updatable", "pg_column_is_updatable", "pg_relation_is_publishable"];
+
 /// The catalog function of that name for a statement; `None` for other names.
 pub(crate) fn find(
     name: &str,
@@ -52,7 +55,8 @@ pub(crate) fn find(
         return Some(function);
     }
     let function = FUNCTIONS.iter().chain(PRIVILEGES).chain(TOOL_FUNCTIONS).find(|function| function.name == name)?;
-    let objects = StatementObjects::new(catalog.with_session_path().unwrap_or_else(|| catalog.clone()));
+    let in_session = if TAKE_REGCLASS.contains(&name) { None } else { catalog.with_session_path() };
+    let objects = StatementObjects::new(in_session.unwrap_or_else(|| catalog.clone()));
     Some(Arc::new(of_statement(function, SystemCallContext { objects, environment: Arc::clone(environment) })))
 }
 

@@ -29,7 +29,7 @@ pub(crate) struct StatementObjects {
     pub catalog: StatementCatalog,
     /// Relations that are not built in.
     relations: OnceLock<Arc<[RelationRow]>>,
-    /// The same objects by the session's search path, if `catalog` has another one.
+    /// The same objects by the session's search path, if `catalog` is that of a view.
     in_session: OnceLock<Option<Arc<Self>>>,
 }
 
@@ -57,7 +57,14 @@ impl StatementObjects {
 
     /// Whether the relation can be named without its schema.
     pub(super) fn is_visible(&self, relation: &RelationRow) -> bool {
-        relation.schema == PG_CATALOG || self.catalog.searches(&relation.schema)
+        if relation.schema == PG_CATALOG {
+            return true;
+        }
+
+        // An earlier schema of the path may have the same name.
+        let name = QualifiedName { schema: None, name: relation.name.clone() };
+        self.catalog.searches(&relation.schema)
+            && self.catalog.namespace_of(&name).is_none_or(|first| first == relation.schema)
     }
 
     fn relation_oid(&self, text: &str) -> Result<u32, SqlError> {

@@ -83,6 +83,10 @@ fn actor(context: &SystemCallContext, arguments: &RowArguments, count: usize) ->
     if arguments.len() < count {
         return Ok(EffectiveRole::clone(&catalog.actor));
     }
+    if arguments.text(0) == Some("public") {
+        return Ok(EffectiveRole::of_role(&catalog.view, &Role { id: EVERYBODY, ..Role::default() }));
+    }
+
     let oid = exact_object(context, arguments, 0, CatalogType::Regrole)?.unwrap_or_default();
     let id = RoleId(oid);
     if let Some(role) = catalog.view.roles().find(|role| role.id == id) {

@@ -63,6 +63,14 @@ impl QueryLowering<'_> {
 
     /// Reads a text as a value of a type.
     pub(super) fn input(&mut self, text: LoweredExpr, to: DeclaredType<'_>) -> Result<LoweredExpr> {
+        let outer = self.reads_literal;
+        self.reads_literal |= text.literal().is_some();
+        let value = self.read_text(text, to);
+        self.reads_literal = outer;
+        value
+    }
+
+    fn read_text(&mut self, text: LoweredExpr, to: DeclaredType<'_>) -> Result<LoweredExpr> {
         let format = &self.statement.environment.format;
         let read = |text: LoweredExpr, sql_type: SqlType| LoweredExpr {
             data_type: sql_type.arrow(),
@@ -80,12 +88,9 @@ impl QueryLowering<'_> {
             (ExprType::Catalog(CatalogType::Char), _) => self.kernel("left", vec![text, LoweredExpr::constant(1)])?,
             (ExprType::Catalog(CatalogType::Name), _) => LoweredExpr::text(round_time(text.expr, TypeModifier::Name)),
             (ExprType::Catalog(catalog_type), None) if catalog_type.is_named() => {
+                let direction = if text.literal().is_some() { OidDirection::Read } else { OidDirection::CheckedRead };
                 let objects = self.catalog().objects();
-                let (objects, direction) = if text.literal().is_some() {
-                    (objects, OidDirection::Read)
-                } else {
-                    (objects.in_session().unwrap_or(objects), OidDirection::CheckedRead)
-                };
+                let objects = if self.reads_literal { objects } else { objects.in_session().unwrap_or(objects) };
                 LoweredExpr::new(identify(objects, direction, *catalog_type, text.expr), catalog_type.arrow())
             }
             (ExprType::Catalog(catalog_type), None) if catalog_type.arrow() == DataType::Utf8 => text,

@@ -67,3 +67,31 @@ SELECT * FROM s.looked_up, s.read_again;
 SELECT * FROM s.computed;
 --> error 42P01
 SET search_path = s;
+
+-- The names in a view's literals keep their meaning, also when the reader's path has other relations of those names.
+CREATE TABLE public.shadowed (n int);
+SET search_path = public;
+CREATE VIEW s.literals AS SELECT 'public.shadowed'::regclass = ANY ('{shadowed}'::regclass[]) AS in_literal,
+    'public.shadowed'::regclass = ANY (ARRAY['shadowed']::regclass[]) AS in_array,
+    'public.shadowed'::regclass IN ('shadowed'::regclass, 'pg_class') AS in_list,
+    'public.shadowed'::regclass::text::regclass = 'public.shadowed'::regclass AS read_again,
+    pg_relation_is_updatable('shadowed', false), to_regclass('shadowed') = 'public.shadowed'::regclass AS is_first;
+CREATE TABLE s.shadowed (n int);
+SELECT * FROM s.literals;
+SET search_path = s, public;
+SELECT * FROM s.literals;
+SELECT 'public.shadowed'::regclass::text, pg_table_is_visible('public.shadowed'::regclass), 's.shadowed'::regclass::text;
+SET search_path = '';
+SELECT * FROM s.literals;
+SET search_path = public;
+CREATE TEMPORARY TABLE shadowed (n int);
+SELECT * FROM s.literals;
+SET search_path = s;
+DROP TABLE pg_temp.shadowed;
+DROP VIEW literals;
+DROP TABLE public.shadowed;
+
+SELECT * FROM pg_get_object_address('schema', '{s,public}', '{}');
+--> error 22023
+GRANT SELECT ON shadowed TO PUBLIC;
+SELECT has_table_privilege('public', 'shadowed', 'SELECT'), has_table_privilege('public', 'shadowed', 'INSERT');
