@@ -6,7 +6,7 @@ use std::ops::Range;
 use meridian_planner_files::load::{FileCopy, LoadOptions, TablePlan, TargetColumn, quoted};
 
 use super::ledger::FileHistory;
-use super::staging::{SHIFTED_ROWS, StagedFile};
+use super::staging::{SHIFT_SEARCH_ROWS, StagedFile};
 use super::target::TargetTable;
 use crate::failure::CommandFailure;
 
@@ -87,7 +87,7 @@ pub(super) async fn check_not_shifted(
 
         let staged = match &plan.computed {
             Some(computed) => StagedFile::send(target, Some(computed), copy, options).await?,
-            None => StagedFile::send_some(0..SHIFTED_ROWS, target, copy, options).await?,
+            None => StagedFile::send_some(0..SHIFT_SEARCH_ROWS, target, copy, options).await?,
         };
         let shift_minutes = staged.find_shift().await?.unwrap_or(0);
         target.roll_back().await?;

@@ -19,7 +19,9 @@ use crate::import::connection::{FailureContext, first_row, literal, reason};
 const STAGE: &str = "pg_temp._load_stage";
 const BLOCK_BYTES: usize = 256 << 10;
 /// The first rows of a file, which are looked up in other zones. So many rarely recur by chance.
-pub(super) const SHIFTED_ROWS: u64 = 16;
+const SHIFTED_ROWS: u64 = 16;
+/// The first rows of a file, among which those of a second time are sought.
+pub(super) const SHIFT_SEARCH_ROWS: u64 = 4096;
 /// The greatest offset of a zone from UTC. All offsets are multiples of 15 minutes.
 const SHIFT_MINUTES_MAX: i32 = 14 * 60;
 
@@ -116,8 +118,7 @@ impl<'a> StagedFile<'a> {
 
     /// The least number of minutes by which the table has the first rows later than the file. Rows beyond the table's
     /// last time do not count, since the file may have grown. Series that keep their values would match at any
-    /// distance, and a few rows may match by chance, so those count only at the table's start. Rows that all have one
-    /// time cannot show a change of their values, and count if no other distance fits.
+    /// distance, and a few rows may match by chance, so those count only at the table's start.
     pub(super) async fn find_shift(&self) -> Result<Option<i32>, CommandFailure> {
         let TargetTable { client, name: table, .. } = self.target;
         let Some((column, value)) = self.find_time() else { return Ok(None) };
@@ -126,11 +127,14 @@ impl<'a> StagedFile<'a> {
             return Ok(None);
         }
 
-        let margin = format!("interval '{SHIFT_MINUTES_MAX} minutes'");
-        let query = format!(
-            "SELECT (min({value}) - {margin})::text, (max({value}) + {margin})::text
-             FROM {STAGE} WHERE _load_row < {SHIFTED_ROWS}"
+        // At most half of the rows have the first time, since only a second time shows that values change.
+        let sample = format!(
+            "(SELECT * FROM {STAGE} WHERE _load_row < {SHIFTED_ROWS} / 2
+                OR {value} <> (SELECT {value} FROM {STAGE} WHERE _load_row = 0)
+              ORDER BY _load_row LIMIT {SHIFTED_ROWS}) AS _load_sample"
         );
+        let margin = format!("interval '{SHIFT_MINUTES_MAX} minutes'");
+        let query = format!("SELECT (min({value}) - {margin})::text, (max({value}) + {margin})::text FROM {sample}");
         let within = self.select_between(column, &query).await?;
         let time = quoted(&column.name);
         let names = others.iter().map(|(other, _)| quoted(&other.name)).collect::<Vec<_>>().join(", ");
@@ -139,8 +143,7 @@ impl<'a> StagedFile<'a> {
             "WITH _load_shifted AS (
                 SELECT _load_minutes, {value} + _load_minutes * interval '1 minute' AS _load_time,
                     ROW({staged})::text AS _load_text
-                FROM {STAGE}, generate_series(-{SHIFT_MINUTES_MAX}, {SHIFT_MINUTES_MAX}, 15) AS _load_minutes
-                WHERE _load_row < {SHIFTED_ROWS}
+                FROM {sample}, generate_series(-{SHIFT_MINUTES_MAX}, {SHIFT_MINUTES_MAX}, 15) AS _load_minutes
             ), _load_stored AS (
                 SELECT {time} AS _load_time, ROW({names})::text AS _load_text FROM {table}
                 WHERE {within} AND {time} IN (SELECT _load_time FROM _load_shifted)
@@ -154,7 +157,6 @@ impl<'a> StagedFile<'a> {
             SELECT _load_minutes FROM _load_matches
             WHERE text_count > (SELECT max(n) FROM (
                     SELECT count(*) AS n FROM _load_shifted GROUP BY _load_minutes, _load_time) AS at_one_time)
-                OR text_count = {SHIFTED_ROWS} AND (SELECT count(*) FROM _load_matches) = 1
             ORDER BY abs(_load_minutes) LIMIT 1"
         );
         let found = client.query_opt(&query, &[]).await.map_err(|error| self.reject(&error))?;

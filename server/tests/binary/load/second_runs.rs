@@ -392,6 +392,10 @@ async fn a_forgotten_zone_is_noticed_among_many_series() {
     let rows: String = (0..60).map(|n| format!("2024-01-02 {}:00,{},{n}\n", 10 + n / 20, n % 20)).collect();
     site.write("fleet", format!("time,device,n\n{rows}"));
     site.assert_fails("fleet", "60 minutes earlier");
+
+    // In a later snapshot, most devices may still have their last values.
+    let rows: String = (40..60).map(|n| format!("2024-01-02 12:00,{},{}\n", n % 20, n.min(57))).collect();
+    assert_eq!(site.rows_of("fleet", &format!("time,device,n\n{rows}"), "").await.len(), 80);
 }
 
 #[tokio::test]
