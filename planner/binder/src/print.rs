@@ -17,7 +17,9 @@ use meridian_hyperfunctions::quote_identifier;
 use meridian_planner_syntax::name::QualifiedName;
 
 pub use self::citext::calls_citext;
-pub use self::constants::{LabelRename, column_types, relation_constants, renamed_labels, time_constants};
+pub use self::constants::{
+    LabelRename, column_types, qualified_names, relation_constants, renamed_labels, time_constants,
+};
 pub use self::described::ExprDeparser;
 pub use self::function_rows::moves_columns;
 use self::relations::PrintedNames;

@@ -3,11 +3,13 @@
 //!
 //! A table's expression keeps its written form. ALTER COLUMN TYPE and ON CONFLICT read it without added casts.
 
+use meridian_planner_base::catalog_types::CatalogType;
 use meridian_planner_base::error::{SourceLocation, SqlError};
 use meridian_planner_binder::binder::ClauseKind;
-use meridian_planner_binder::print::{relation_constants, time_constants};
+use meridian_planner_binder::print::{qualified_names, relation_constants, time_constants};
 use meridian_planner_binder::registry::{FunctionImpl, Volatility};
 use meridian_planner_binder::tree::{BoundQuery, ExprKind};
+use meridian_planner_logical::functions::identifiers::ObjectLookup;
 use meridian_planner_logical::plan::{AssignmentContext, StatementPlanner, is_built_in};
 use meridian_planner_logical::stored::{DefinitionBinder, ExpressionScope};
 use meridian_planner_syntax::literals::{is_cast_to_text, relation_literals, starts_at};
@@ -21,6 +23,7 @@ use meridian_planner_syntax::routines::qualified;
 use meridian_planner_syntax::statements::columns::ColumnValue;
 use meridian_planner_syntax::statements::constraints::{ConstraintSpec, SpecKind, WrittenConstraint, columns_in};
 use meridian_planner_syntax::statements::indexes::{IndexPart, IndexShape};
+use meridian_proto::FIRST_OID;
 use meridian_proto::catalog::Table;
 use meridian_proto::constraint::{GeneratedColumn, GeneratedKind, KeyConstraint, KeyPartOptions};
 use meridian_proto::release::ClusterVersion;
@@ -29,6 +32,7 @@ use sqlparser::ast;
 use sqlparser::tokenizer::Span;
 
 use crate::statement_catalog::{PUBLIC, StatementCatalog};
+use crate::system::StatementObjects;
 
 pub struct DefinitionPrinter<'a> {
     planning: &'a StatementPlanner<'a>,
@@ -193,6 +197,8 @@ impl<'a> DefinitionPrinter<'a> {
                 literals.extend(self.relation_path(&text, table).map(|path| (place, path)));
             }
         }
+        literals.extend(qualified_names(bound, |catalog_type, name| self.object_path(catalog_type, name)));
+
         let mut tree = written.clone();
         if bound.encloses_matches {
             enclose_matches(&mut tree);
@@ -201,6 +207,16 @@ impl<'a> DefinitionPrinter<'a> {
         }
         qualify(&mut tree, &SessionSchemas { catalog: self.catalog, calls: routine_calls(bound) }, &literals)?;
         Ok(tree)
+    }
+
+    /// A name with its schema, so that no later search path changes its meaning. `None` for a built-in object.
+    fn object_path(&self, catalog_type: CatalogType, name: &str) -> Option<String> {
+        let catalog = self.catalog.untracked();
+        let oid = StatementObjects::new(catalog.clone()).find(catalog_type, name).ok()?;
+
+        let without_path = StatementCatalog { search_path: Vec::new(), is_in_view: false, ..catalog };
+        let path = StatementObjects::new(without_path).name(catalog_type, oid).ok()??;
+        (oid >= FIRST_OID).then_some(path)
     }
 
     /// The path for a literal such as that of `nextval('s')`; `None` if it has a schema or names nothing.

@@ -168,6 +168,8 @@ pub(crate) struct QueryLowering<'a> {
     writes_default_format: bool,
     /// Whether a literal, or a part of one, is being read. The reader of a view or a policy cannot redirect its names.
     reads_literal: bool,
+    /// Whether a routine's result is being read. The routine has already been allowed to look its names up.
+    reads_result: bool,
     /// The calls so far of the session value at hand; `None` outside of one.
     session_inputs: Option<Vec<SessionInput>>,
 }
@@ -253,6 +255,7 @@ impl<'a> QueryLowering<'a> {
             has_seed: false,
             writes_default_format: false,
             reads_literal: false,
+            reads_result: false,
             interleaved: Vec::new(),
             height: 0,
             infinite_times: InfiniteTimes::default(),

@@ -71,6 +71,33 @@ pub fn relation_constants(query: &BoundQuery) -> Vec<(SourceLocation, String)> {
     found
 }
 
+/// The places of the literals of `regtype` and its kin, and of their arrays, each with the names that `qualify` gives.
+/// A single `regclass` is among the [`relation_constants`].
+#[must_use]
+pub fn qualified_names(
+    query: &BoundQuery,
+    qualify: impl Fn(CatalogType, &str) -> Option<String>,
+) -> Vec<(SourceLocation, String)> {
+    let mut found = Vec::new();
+    query.any(&mut |part, _| {
+        if let ExprKind::Cast(literal, _) = &part.node
+            && let ExprKind::Constant(ScalarValue::Utf8(Some(text))) = &literal.node
+            && literal.place.is_none()
+            && let ExprType::Catalog(named) = *part.value_type.innermost()
+            && named.is_named()
+        {
+            let qualified = match part.value_type.element() {
+                Some(_) => replace_elements(text, |name| qualify(named, name)),
+                None if named == CatalogType::Regclass => None,
+                None => qualify(named, text),
+            };
+            found.extend(part.place.zip(qualified));
+        }
+        false
+    });
+    found
+}
+
 /// ALTER TYPE ... RENAME VALUE.
 #[derive(Clone, Copy)]
 pub struct LabelRename<'a> {
@@ -106,17 +133,23 @@ pub fn renamed_labels(query: &BoundQuery, rename: LabelRename<'_>) -> Vec<(Sourc
 
 /// `None` if the array lacks the label.
 fn with_element_renamed(array: &str, rename: LabelRename<'_>) -> Option<String> {
+    replace_elements(array, |label| (label == rename.from).then(|| rename.to.to_owned()))
+}
+
+/// The text of an array with some other elements. `None` if `replace` has returned none.
+fn replace_elements(array: &str, replace: impl Fn(&str) -> Option<String>) -> Option<String> {
     let (sql_type, format) = (SqlType::Array(Box::new(SqlType::Text)), FormatSettings::default());
     let list = from_text(&sql_type, array.as_bytes(), &format).ok()?;
     // The shape stays, since the NULLs stay where they are.
-    let labels = list.as_list_opt::<i32>()?.values().as_string_opt::<i32>()?;
-    if labels.iter().all(|label| label != Some(rename.from)) {
+    let elements = list.as_list_opt::<i32>()?.values().as_string_opt::<i32>()?;
+    let new: Vec<Option<String>> = elements.iter().map(|element| replace(element?)).collect();
+    if new.iter().all(Option::is_none) {
         return None;
     }
 
-    let renamed = labels.iter().map(|label| if label == Some(rename.from) { Some(rename.to) } else { label });
-    let renamed = SingleRowListArrayBuilder::new(Arc::new(renamed.collect::<StringArray>())).build_list_scalar();
-    to_text(&sql_type, &renamed.to_array().ok()?, 0, &format)
+    let replaced: StringArray = new.iter().zip(elements).map(|(new, old)| new.as_deref().or(old)).collect();
+    let replaced = SingleRowListArrayBuilder::new(Arc::new(replaced)).build_list_scalar();
+    to_text(&sql_type, &replaced.to_array().ok()?, 0, &format)
 }
 
 /// The types of a query's columns, by names that depend on no search path.

@@ -1,5 +1,6 @@
 //! Looks up objects by name and OID, for types such as `regclass`.
 
+use std::collections::HashMap;
 use std::sync::Arc;
 use std::sync::OnceLock;
 
@@ -29,13 +30,15 @@ pub(crate) struct StatementObjects {
     pub catalog: StatementCatalog,
     /// Relations that are not built in.
     relations: OnceLock<Arc<[RelationRow]>>,
+    /// For each name that may hide a relation, the first schema of the search path that has it.
+    hiding: OnceLock<HashMap<String, String>>,
     /// The same objects by the session's search path, if `catalog` is that of a view.
     in_session: OnceLock<Option<Arc<Self>>>,
 }
 
 impl StatementObjects {
     pub(crate) fn new(catalog: StatementCatalog) -> Self {
-        Self { catalog, relations: OnceLock::new(), in_session: OnceLock::new() }
+        Self { catalog, relations: OnceLock::new(), hiding: OnceLock::new(), in_session: OnceLock::new() }
     }
 
     fn objects_in_session(&self) -> Option<&Arc<Self>> {
@@ -62,9 +65,23 @@ impl StatementObjects {
         }
 
         // An earlier schema of the path may have the same name.
-        let name = QualifiedName { schema: None, name: relation.name.clone() };
+        let hiding = self.hiding.get_or_init(|| self.find_hiding());
         self.catalog.searches(&relation.schema)
-            && self.catalog.namespace_of(&name).is_none_or(|first| first == relation.schema)
+            && hiding.get(&relation.name).is_none_or(|first| *first == relation.schema)
+    }
+
+    fn find_hiding(&self) -> HashMap<String, String> {
+        let bare = QualifiedName { schema: None, name: String::new() };
+        let path: Vec<&str> = self.catalog.namespaces(&bare).collect();
+
+        // The relations of the last schema hide none.
+        let mut hiding = HashMap::new();
+        for schema in &path[..path.len().saturating_sub(1)] {
+            for relation in self.relations().iter().filter(|relation| relation.schema == *schema) {
+                hiding.entry(relation.name.clone()).or_insert_with(|| relation.schema.clone());
+            }
+        }
+        hiding
     }
 
     fn relation_oid(&self, text: &str) -> Result<u32, SqlError> {

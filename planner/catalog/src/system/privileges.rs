@@ -240,6 +240,10 @@ fn on_database(context: &SystemCallContext, arguments: &RowArguments) -> Result<
 fn has_role(context: &SystemCallContext, arguments: &RowArguments) -> Result<CatalogValue, SqlError> {
     let requested = requested_privileges(arguments, &["MEMBER", "USAGE"])?;
     let actor = actor(context, arguments, 3)?;
+    if actor.role == EVERYBODY {
+        return Err(SqlError::new(UNDEFINED_OBJECT, "role \"public\" does not exist"));
+    }
+
     let Some(role) = exact_object(context, arguments, object_place(arguments), CatalogType::Regrole)? else {
         return Ok(CatalogValue::Null);
     };

@@ -228,7 +228,10 @@ impl QueryLowering<'_> {
         }
 
         let value = self.invoke(&kernel, values)?;
-        self.cast(value, DeclaredType::plain(&result.held_by_routines()), DeclaredType::plain(result))
+        let outer = std::mem::replace(&mut self.reads_result, true);
+        let value = self.cast(value, DeclaredType::plain(&result.held_by_routines()), DeclaredType::plain(result));
+        self.reads_result = outer;
+        value
     }
 
     fn special(

@@ -88,7 +88,8 @@ impl QueryLowering<'_> {
             (ExprType::Catalog(CatalogType::Char), _) => self.kernel("left", vec![text, LoweredExpr::constant(1)])?,
             (ExprType::Catalog(CatalogType::Name), _) => LoweredExpr::text(round_time(text.expr, TypeModifier::Name)),
             (ExprType::Catalog(catalog_type), None) if catalog_type.is_named() => {
-                let direction = if text.literal().is_some() { OidDirection::Read } else { OidDirection::CheckedRead };
+                let is_allowed = text.literal().is_some() || self.reads_result;
+                let direction = if is_allowed { OidDirection::Read } else { OidDirection::CheckedRead };
                 let objects = self.catalog().objects();
                 let objects = if self.reads_literal { objects } else { objects.in_session().unwrap_or(objects) };
                 LoweredExpr::new(identify(objects, direction, *catalog_type, text.expr), catalog_type.arrow())

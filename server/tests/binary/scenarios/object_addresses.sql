@@ -95,3 +95,38 @@ SELECT * FROM pg_get_object_address('schema', '{s,public}', '{}');
 --> error 22023
 GRANT SELECT ON shadowed TO PUBLIC;
 SELECT has_table_privilege('public', 'shadowed', 'SELECT'), has_table_privilege('public', 'shadowed', 'INSERT');
+SELECT pg_has_role('public', 'pg_monitor', 'MEMBER');
+--> error 42704
+
+-- The same holds for the names in the literals of a policy or a default, and for those of a schema other than public.
+CREATE SCHEMA addresses_other;
+CREATE TABLE addresses_other.shadowed (n int);
+CREATE TYPE addresses_other.mood AS ENUM ('other');
+CREATE TABLE guarded (relation text, kind text, n int, has_mood bool DEFAULT 'mood'::regtype = 's.mood'::regtype);
+INSERT INTO guarded VALUES ('s.shadowed', 'int', 1), ('addresses_other.shadowed', 'int', 2), ('s.asked', 's.mood', 3),
+    ('s.asked', 'addresses_other.mood', 4);
+ALTER TABLE guarded ENABLE ROW LEVEL SECURITY;
+CREATE POLICY listed ON guarded USING (relation::regclass = ANY ('{shadowed,NULL}'::regclass[]) OR kind::regtype = 'mood'::regtype);
+CREATE VIEW in_s AS SELECT 's.shadowed'::regclass = ANY ('{shadowed}'::regclass[]) AS is_found, 'pass'::regproc = 's.pass'::regproc AS has_routine;
+CREATE SCHEMA addresses_hidden;
+CREATE TABLE addresses_hidden.secret (n int);
+CREATE FUNCTION secret() RETURNS regclass LANGUAGE plpgsql SECURITY DEFINER AS $$BEGIN RETURN 'addresses_hidden.secret'::regclass; END$$;
+CREATE VIEW returned AS SELECT secret()::oid > 0 AS is_found;
+CREATE ROLE addresses_reader;
+GRANT USAGE ON SCHEMA s, addresses_other TO addresses_reader;
+GRANT SELECT ON guarded, in_s, returned TO addresses_reader;
+SET search_path = addresses_other, s;
+INSERT INTO guarded VALUES ('s.asked', 'int', 5) RETURNING has_mood;
+SET ROLE addresses_reader;
+SELECT n FROM guarded ORDER BY n;
+SELECT * FROM in_s, returned;
+RESET ROLE;
+
+-- Only a relation hides a relation.
+CREATE TYPE addresses_other.asked AS ENUM ('a');
+SELECT pg_table_is_visible('s.asked'::regclass), pg_table_is_visible('s.shadowed'::regclass);
+SET search_path = s;
+DROP TABLE guarded;
+DROP SCHEMA addresses_other, addresses_hidden CASCADE;
+DROP OWNED BY addresses_reader;
+DROP ROLE addresses_reader;
