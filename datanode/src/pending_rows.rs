@@ -131,10 +131,15 @@ impl PendingRowsStore {
         Ok(ShedRows { hashes, rows })
     }
 
-    /// The rows that a portion's write replaces (R60); `None` if it is lost, or deletes nothing.
+    /// The rows that a portion's write replaces (R60); `None` if it is lost, or only inserts.
     pub fn replaced(&self, key: PendingKey) -> Option<ReplacedRows> {
         let (found, write) = self.lock().get(&key).map(|entry| (Arc::clone(&entry.found), entry.write.clone()))?;
-        write.deleted.as_ref()?;
+        found.deleted.as_ref()?;
+
+        // Without this entry, a search could not tell which rows the transaction had written before its next batch.
+        if write.deleted.is_none() {
+            return Some(ReplacedRows { old: Arc::default(), new: Some(write.inserted) });
+        }
 
         let mut old = Arc::clone(&found.hashes);
         if !write.shed.is_empty() {

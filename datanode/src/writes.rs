@@ -177,9 +177,9 @@ impl DataServiceState {
         // Two duplicates without their locks would wait for each other's write intents.
         if write.deleted.is_some() && !is_orphan {
             floor = floor::after_wait(&self.roles, floor, self.wait_for_rows(&write)).await?;
-            if let Some(replaced) = replaced.or_else(|| self.pending.replaced(portion?)) {
-                self.note_replaced(&local, &write, replaced)?;
-            }
+        }
+        if !is_orphan && let Some(replaced) = replaced.or_else(|| self.pending.replaced(portion?)) {
+            self.note_replaced(&local, &write, replaced)?;
         }
 
         let _room = self.write_room(&local, write.rows.len()).await?;
