@@ -38,6 +38,8 @@ const OVERLAP_WAIT: Duration = Duration::from_secs(2);
 const TICK: Duration = Duration::from_secs(1);
 /// Time after which the manifest must know that a run was decided, where no other flush of the chunk writes it earlier.
 const RESOLVE_AFTER: Duration = Duration::from_secs(10);
+/// Log files by which the log may move on from a record of a chunk without rows in memory, which has no age to flush by.
+const ROWLESS_FILES_MAX: u64 = 2;
 /// Most flushes at once. A small flush mostly waits for the disk: one at a time, they would free only some 5 MB/s after
 /// a write to thousands of chunks.
 const FLUSHES_MAX: usize = 8;
@@ -200,10 +202,13 @@ impl<D: Disk> Inner<D> {
             overdue.map_or(0, |overdue| overdue.as_nanos() as u64)
         };
         let resolve_after = RESOLVE_AFTER.min(self.options.flush_age);
+        let active_file = self.wal.end().file;
         self.pick_greatest(|state| {
             let rows_overdue = overdue_ns(state.timers.oldest_row, self.flush_age_of(state));
             let outcomes_overdue = overdue_ns(state.timers.decided_since, resolve_after);
-            rows_overdue.max(outcomes_overdue)
+            let is_left_behind = state.memtable.is_empty()
+                && state.pins.unflushed.is_some_and(|file| file + ROWLESS_FILES_MAX <= active_file);
+            rows_overdue.max(outcomes_overdue).max(u64::from(is_left_behind))
         })
     }
 

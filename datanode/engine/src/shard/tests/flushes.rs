@@ -31,6 +31,28 @@ fn a_flush_keeps_rows_and_releases_the_wal() {
 }
 
 #[test]
+fn an_idle_chunk_without_rows_does_not_keep_the_log() {
+    executor::simulate(1, async {
+        let disk = SimulatedDisk::new(1);
+        let flush_age = Duration::from_secs(1);
+        let (shard, _) = open(&disk, ShardOptions { flush_age, ..options(&simulated()) }).await.unwrap();
+        shard.write(ReplicaWrite { chunk: OTHER, ..write(1, 0..0) }).await.unwrap();
+
+        for n in 0..600 {
+            shard.write(write(n + 2, n as i64 * 160..(n as i64 + 1) * 160)).await.unwrap();
+            if n % 50 == 49 {
+                executor::sleep(3 * flush_age).await;
+            }
+        }
+        assert!(shard.status().wal_bytes <= 3 * (256 << 10), "{:?}", shard.status());
+
+        drop(shard);
+        let (shard, _) = open(&disk.crash(), options(&simulated())).await.unwrap();
+        assert_eq!(values_at(&shard, 9999).await, up_to(96_000));
+    });
+}
+
+#[test]
 fn appends_and_reads_go_on_while_a_flush_runs() {
     run(async {
         let directory = tempfile::tempdir().unwrap();
