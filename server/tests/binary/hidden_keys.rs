@@ -217,6 +217,25 @@ async fn a_key_without_the_hidden_column_gathers_the_rows() {
 }
 
 #[tokio::test]
+async fn an_older_snapshot_outlasts_the_drop_of_the_hidden_column() {
+    let cluster = ServerCluster::start(1, 2);
+    let (sql, old) = (cluster.connect().await, cluster.connect().await);
+    create_twins(&sql).await;
+    old.run("BEGIN ISOLATION LEVEL REPEATABLE READ; SELECT 1").await;
+
+    run_on_twins(&sql, "ALTER TABLE @ DROP device").await;
+    run_on_twins(&sql, &format!("INSERT INTO @ SELECT a, b, d, e FROM ({}) r (a, b, c, d, e)", rows(10, 10))).await;
+    assert_eq!(old.one("SELECT count(*) FROM t").await, "5000");
+    assert_eq!(digest(&old, "t").await, digest(&old, "twin").await);
+    old.run("COMMIT").await;
+
+    // The next drop meets tombstones of both kinds.
+    run_on_twins(&sql, "DELETE FROM @ WHERE job < 100").await;
+    run_on_twins(&sql, "ALTER TABLE @ DROP site").await;
+    assert_eq!(sql.one("SELECT count(*) FROM t").await, "4400");
+}
+
+#[tokio::test]
 async fn the_hidden_column_can_be_retyped_dropped_and_replaced_by_a_space_key() {
     let cluster = ServerCluster::start(1, 2);
     let sql = cluster.connect().await;

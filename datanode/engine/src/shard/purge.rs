@@ -1,6 +1,6 @@
 //! Frees the space of deleted rows (R24). Snapshots from before the deletion cannot be read afterwards, so deleted rows
 //! are first kept for [`super::ShardOptions::history`], and longer while they are few. The drop of a column purges at
-//! once, because tombstones name rows by the values of all columns.
+//! once if tombstones name rows by the values of all columns.
 
 use std::rc::Rc;
 use std::sync::Arc;
@@ -214,6 +214,23 @@ impl<D: Disk> ChunkState<D> {
         !self.replica.state().tombstones.has_committed()
             || !self.schema.is_narrowed_by(schema)
             || self.schema_of_tombstones().is_some_and(|earlier| earlier.fits_into(schema))
+            || (!self.gains_not_null_in(schema) && !self.has_tombstones_by_value())
+    }
+
+    /// Whether a row of the present schema may have NULL in a column that rejects it in the next one.
+    fn gains_not_null_in(&self, next: &TableSchema) -> bool {
+        let mut required = next.columns.iter().filter(|column| column.not_null);
+        required.any(|column| match self.schema.column(column.id) {
+            Some(present) => !present.not_null,
+            None => column.missing.is_none(),
+        })
+    }
+
+    /// False if all committed tombstones hide whole ranges of time, as those of TRUNCATE and of a release do (R68).
+    fn has_tombstones_by_value(&self) -> bool {
+        let tombstones = &self.replica.state().tombstones;
+        let all = LsnSpan { after: Lsn(0), upto: tombstones.newest() };
+        tombstones.has_any(all, |tombstone| tombstone.commit().is_some() && tombstone.rows.hashes.is_some())
     }
 
     /// Lets a new schema go on accepting NULL where that saves a purge, which would end the older snapshots (R18).

@@ -5,6 +5,7 @@ use std::pin::pin;
 
 use futures::future::{Either, select};
 
+use super::purges::reload;
 use super::tombstones::delete;
 use super::*;
 use crate::pace::executor::{simulate, sleep};
@@ -145,7 +146,7 @@ fn replicas_follow_compression_and_purge_before_a_column_drop() {
         let (a, b) = pair(1).await;
         connected(&a, &b, a.shard.compress(CHUNK, EPOCH, CompressionOrder::default())).await;
         assert_eq!(b.sizes().compressed_rows, 10);
-        connected(&a, &b, a.shard.write(delete(2, 50, (0, 3000)))).await;
+        connected(&a, &b, a.shard.write(ReplicaWrite { rows: rows(0..0), ..reload(2, 50, 0..4) })).await;
         let mut narrow = led(1, &[A, B], &[]);
         narrow.schema.version = SchemaVersion(2);
         narrow.schema.columns.pop();
@@ -167,7 +168,7 @@ fn a_replica_purges_for_a_column_drop_before_queued_compressions() {
             connected(&a, &b, a.shard.create_chunk(spec)).await;
             connected(&a, &b, a.shard.compress(chunk, EPOCH, CompressionOrder::default())).await;
         }
-        connected(&a, &b, a.shard.write(delete(2, 50, (0, 3000)))).await;
+        connected(&a, &b, a.shard.write(ReplicaWrite { rows: rows(0..0), ..reload(2, 50, 0..4) })).await;
         let mut narrow = led(1, &[A, B], &[]);
         narrow.schema.version = SchemaVersion(2);
         narrow.schema.columns.pop();
