@@ -396,6 +396,9 @@ impl Inner {
         let waited = Duration::from_millis(request.wait_ms.into());
         let patience = RetryBudget { deadline: Instant::now() + WRITE_TIMEOUT + waited, outlasts_nodes: false };
         let attempt = |route: Route, deadline| {
+            // The holder may be a group of this gateway that has committed (R65).
+            self.outcomes.hasten(route.node, chunk);
+
             let mut request = request.clone();
             request.chunk = Some(route.chunk);
             request.catalog_version = route.version.0;

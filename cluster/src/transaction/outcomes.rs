@@ -46,7 +46,7 @@ impl WaitingOutcomes {
                 Ok(answered) => answered,
                 Err(_) => {
                     // This closes the channel, unless a bundle is on its way with the outcome.
-                    self.withdraw(node, transaction);
+                    self.withdraw(node, |outcome| outcome.transaction == transaction);
                     answer.await
                 }
             };
@@ -76,10 +76,15 @@ impl WaitingOutcomes {
         (CarriedOutcomes(outcomes), requests)
     }
 
-    fn withdraw(&self, node: NodeId, transaction: TransactionId) {
+    /// Ends the wait of a chunk's outcomes, which then get their own calls. Their keys stay locked until they arrive.
+    pub fn hasten(&self, node: NodeId, chunk: ChunkId) {
+        self.withdraw(node, |outcome| outcome.chunks.contains(&chunk));
+    }
+
+    fn withdraw(&self, node: NodeId, is_withdrawn: impl Fn(&WaitingOutcome) -> bool) {
         let mut by_node = self.lock();
         let Some(outcomes) = by_node.get_mut(&node) else { return };
-        outcomes.retain(|outcome| outcome.transaction != transaction);
+        outcomes.retain(|outcome| !is_withdrawn(outcome));
         if outcomes.is_empty() {
             by_node.remove(&node);
         }
@@ -99,5 +104,30 @@ impl CarriedOutcomes {
             // The send fails when the transaction has stopped waiting, and tells its participants itself.
             let _ = unlogged.send(chunks);
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::pin::pin;
+
+    use futures::FutureExt;
+    use meridian_proto::{ProducerId, Sequence};
+
+    use super::*;
+
+    #[tokio::test]
+    async fn an_outcome_stops_waiting_when_a_lock_in_its_chunk_is_wanted() {
+        let outcomes = WaitingOutcomes::default();
+        let transaction = TransactionId { producer: ProducerId(1), sequence: Sequence(1) };
+        let chunks = vec![ChunkId(1), ChunkId(2)];
+        let mut offer = pin!(outcomes.offer(NodeId(1), transaction, Ts(5), chunks.clone(), Duration::from_hours(1)));
+        assert_eq!(offer.as_mut().now_or_never(), None);
+
+        outcomes.hasten(NodeId(1), ChunkId(3));
+        assert_eq!(offer.as_mut().now_or_never(), None);
+
+        outcomes.hasten(NodeId(1), ChunkId(2));
+        assert_eq!(offer.now_or_never(), Some(chunks));
     }
 }
