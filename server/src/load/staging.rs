@@ -127,18 +127,23 @@ impl<'a> StagedFile<'a> {
             return Ok(None);
         }
 
-        // At most half of the rows have the first time, since only a second time shows that values change.
+        // At most half of the rows have the first time, since only a second time shows that values change. Of the later
+        // rows, those with new values go first.
+        let staged = others.iter().map(|(_, value)| value.as_str()).collect::<Vec<_>>().join(", ");
+        let searched = format!("{STAGE} WHERE _load_row < {SHIFT_SEARCH_ROWS}");
+        let first_time = format!("(SELECT {value} FROM {STAGE} WHERE _load_row = 0)");
+        let first_texts = format!("(SELECT ROW({staged})::text FROM {searched} AND {value} = {first_time})");
         let sample = format!(
-            "(SELECT * FROM {STAGE} WHERE _load_row < {SHIFTED_ROWS} / 2
-                OR {value} <> (SELECT {value} FROM {STAGE} WHERE _load_row = 0)
-              ORDER BY _load_row LIMIT {SHIFTED_ROWS}) AS _load_sample"
+            "(SELECT * FROM {searched} AND (_load_row < {SHIFTED_ROWS} / 2 OR {value} <> {first_time})
+              ORDER BY _load_row >= {SHIFTED_ROWS} / 2 AND ROW({staged})::text IN {first_texts}, _load_row
+              LIMIT {SHIFTED_ROWS}) AS _load_sample"
         );
+
         let margin = format!("interval '{SHIFT_MINUTES_MAX} minutes'");
         let query = format!("SELECT (min({value}) - {margin})::text, (max({value}) + {margin})::text FROM {sample}");
         let within = self.select_between(column, &query).await?;
         let time = quoted(&column.name);
         let names = others.iter().map(|(other, _)| quoted(&other.name)).collect::<Vec<_>>().join(", ");
-        let staged = others.iter().map(|(_, value)| value.as_str()).collect::<Vec<_>>().join(", ");
         let query = format!(
             "WITH _load_shifted AS (
                 SELECT _load_minutes, {value} + _load_minutes * interval '1 minute' AS _load_time,

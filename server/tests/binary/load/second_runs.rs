@@ -399,6 +399,23 @@ async fn a_forgotten_zone_is_noticed_among_many_series() {
 }
 
 #[tokio::test]
+async fn a_forgotten_zone_is_noticed_although_the_first_series_are_constant() {
+    let site = LoadSite::start().await;
+    site.sql
+        .run(
+            "CREATE TABLE fleet (time timestamptz NOT NULL, device int, n int);
+             INSERT INTO fleet SELECT timestamptz '2024-01-02 10:00+01' + n / 20 * interval '24 hours', n % 20,
+                 CASE WHEN n % 20 < 8 THEN 0 ELSE n END
+             FROM generate_series(0, 59) n",
+        )
+        .await;
+
+    let row = |n: u32| format!("2024-01-0{} 10:00,{},{}\n", 2 + n / 20, n % 20, if n % 20 < 8 { 0 } else { n });
+    site.write("fleet", format!("time,device,n\n{}", (0..60).map(row).collect::<String>()));
+    site.assert_fails("fleet", "60 minutes earlier");
+}
+
+#[tokio::test]
 async fn values_that_recur_are_no_sign_of_a_forgotten_zone() {
     let site = LoadSite::start().await;
     site.sql
