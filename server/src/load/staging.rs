@@ -127,15 +127,16 @@ impl<'a> StagedFile<'a> {
             return Ok(None);
         }
 
-        // At most half of the rows have the first time, since only a second time shows that values change. Of the later
-        // rows, those with new values go first.
+        // At most half of the rows have the first time, since only a second time shows that values change. Its rows
+        // with new values go first. Those of later times would let a series that seldom changes match by chance.
         let staged = others.iter().map(|(_, value)| value.as_str()).collect::<Vec<_>>().join(", ");
-        let searched = format!("{STAGE} WHERE _load_row < {SHIFT_SEARCH_ROWS}");
-        let first_time = format!("(SELECT {value} FROM {STAGE} WHERE _load_row = 0)");
-        let first_texts = format!("(SELECT ROW({staged})::text FROM {searched} AND {value} = {first_time})");
+        let first = format!("(SELECT {value} FROM {STAGE} WHERE _load_row = 0)");
+        let second = format!("(SELECT {value} FROM {STAGE} WHERE {value} <> {first} ORDER BY _load_row LIMIT 1)");
+        let first_texts = format!("(SELECT ROW({staged})::text FROM {STAGE} WHERE {value} = {first})");
         let sample = format!(
-            "(SELECT * FROM {searched} AND (_load_row < {SHIFTED_ROWS} / 2 OR {value} <> {first_time})
-              ORDER BY _load_row >= {SHIFTED_ROWS} / 2 AND ROW({staged})::text IN {first_texts}, _load_row
+            "(SELECT * FROM {STAGE} WHERE _load_row < {SHIFTED_ROWS} / 2 OR {value} <> {first}
+              ORDER BY CASE WHEN _load_row < {SHIFTED_ROWS} / 2 THEN 0 WHEN {value} <> {second} THEN 2
+                  WHEN ROW({staged})::text IN {first_texts} THEN 2 ELSE 1 END, _load_row
               LIMIT {SHIFTED_ROWS}) AS _load_sample"
         );
 

@@ -416,6 +416,22 @@ async fn a_forgotten_zone_is_noticed_although_the_first_series_are_constant() {
 }
 
 #[tokio::test]
+async fn a_state_that_changes_once_a_day_is_no_sign_of_a_forgotten_zone() {
+    let site = LoadSite::start().await;
+    site.sql
+        .run(
+            "CREATE TABLE valve (time timestamptz NOT NULL, state int);
+             INSERT INTO valve SELECT timestamptz '2024-01-01 00:00+00' + n * interval '1 minute', (n >= 18 * 60)::int
+             FROM generate_series(0, 1439) n",
+        )
+        .await;
+
+    let row = |n: u32| format!("2024-01-02 {:02}:{:02},{}\n", n / 60, n % 60, u32::from(n >= 6 * 60));
+    let file = format!("time,state\n{}", (0..1440).map(row).collect::<String>());
+    assert_eq!(site.rows_of("valve", &file, "").await.len(), 2880);
+}
+
+#[tokio::test]
 async fn values_that_recur_are_no_sign_of_a_forgotten_zone() {
     let site = LoadSite::start().await;
     site.sql
