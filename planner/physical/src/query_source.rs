@@ -98,7 +98,9 @@ pub fn check_not_filled<'a>(
         let may_be_filled = if is_noted {
             last_filled.is_some_and(|last| column.id <= last)
         } else {
-            column.default.is_some() || column.domain_oid().is_some() || table.generated(column.id).is_some()
+            let is_retyped = first.schema.position(&column.name).is_some();
+            let is_generated = table.generated(column.id).is_some();
+            is_retyped || is_generated || column.default.is_some() || column.domain_oid().is_some()
         };
         if is_added && may_be_filled && column.missing.is_none() {
             let message =
