@@ -397,7 +397,9 @@ impl Inner {
         let patience = RetryBudget { deadline: Instant::now() + WRITE_TIMEOUT + waited, outlasts_nodes: false };
         let attempt = |route: Route, deadline| {
             // The holder may be a group of this gateway that has committed (R65).
-            self.outcomes.hasten(route.node, chunk);
+            if !waited.is_zero() {
+                self.outcomes.hasten(route.node, chunk);
+            }
 
             let mut request = request.clone();
             request.chunk = Some(route.chunk);
