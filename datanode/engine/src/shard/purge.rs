@@ -207,7 +207,7 @@ impl<D: Disk> Inner<D> {
 }
 
 impl<D: Disk> ChunkState<D> {
-    /// Whether the chunk can take this schema now. Tombstones name rows by the values of all columns, so they must be
+    /// Whether the chunk can take this schema now. Tombstones that name rows by the values of all columns must be
     /// purged before a column is dropped. Deleted rows may have NULLs, so they must be purged before a column rejects
     /// NULL. Neither holds for a change that only takes back what came after the last tombstone, as a ROLLBACK does.
     pub fn is_prepared_for(&self, schema: &TableSchema) -> bool {
