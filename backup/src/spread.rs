@@ -117,6 +117,9 @@ impl<'a> ChunkDispatcher<'a> {
                     self.troubled.or(self.left.first().copied()).and_then(|chunk| work.describe(chunk)),
                 ));
             }
+
+            // A round with only a dead node ends before its first report.
+            self.report().await?;
             tokio::time::sleep(RETRY_PAUSE).await;
         }
         self.outdated.map_or(Ok(()), Err)
