@@ -2,6 +2,7 @@
 //!
 //! A line of `referenced_rows.txt` is `SESSION: STATEMENTS`. They must succeed, unless ` --> ` states another answer:
 //! rows, `error SQLSTATE`, or `waits`. The statement `end` awaits the answer of the session's waiting statement.
+//! `cancel` cancels that statement.
 
 use std::collections::HashMap;
 use std::sync::Arc;
@@ -11,6 +12,7 @@ use crate::common::{PostgresServer, ServerCluster, ServerNode, SqlClient, read_d
 
 const SCRIPT: &str = "server/tests/binary/referenced_rows.txt";
 const WAITING: &str = "SELECT count(*) FROM pg_stat_activity WHERE cardinality(pg_blocking_pids(pid)) > 0";
+const CANCEL: &str = "SELECT pg_cancel_backend(pid) FROM pg_stat_activity WHERE cardinality(pg_blocking_pids(pid)) > 0";
 
 const TABLES: &str = "DROP SCHEMA IF EXISTS s CASCADE; CREATE SCHEMA s; SET search_path = s;
     CREATE TABLE p (id int PRIMARY KEY, code text UNIQUE, n int);
@@ -118,6 +120,12 @@ pub async fn first_difference(sessions: &HashMap<&str, Arc<SqlClient>>, paragrap
     for line in paragraph.lines().filter(|line| !line.starts_with("--")) {
         let (step, stated) = line.split_once(" --> ").map_or((line, None), |(step, stated)| (step, Some(stated)));
         let (name, statements) = step.split_once(": ").unwrap();
+
+        if statements == "cancel" {
+            // A waiter asks for its lock again and again, and has no blockers in between.
+            sessions["c"].wait_for(CANCEL, &["t"]).await;
+            continue;
+        }
 
         let running = match statements {
             "end" => waiting.remove(name).unwrap(),
