@@ -38,7 +38,7 @@ const OVERLAP_WAIT: Duration = Duration::from_secs(2);
 const TICK: Duration = Duration::from_secs(1);
 /// Time after which the manifest must know that a run was decided, where no other flush of the chunk writes it earlier.
 const RESOLVE_AFTER: Duration = Duration::from_secs(10);
-/// Log files by which the log may move on from a record of a chunk without rows in memory, which has no age to flush by.
+/// Log files by which the log may pass a record of a chunk without rows in memory. Such a chunk has no age to flush by.
 const ROWLESS_FILES_MAX: u64 = 2;
 /// Most flushes at once. A small flush mostly waits for the disk: one at a time, they would free only some 5 MB/s after
 /// a write to thousands of chunks.
