@@ -31,6 +31,7 @@ pub mod estimate;
 pub mod aggregates;
 pub mod rules;
 pub mod latest_time;
+pub mod time_selection;
 pub mod look_up;
 pub mod rounds;
 mod long_top;

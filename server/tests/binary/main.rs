@@ -99,6 +99,7 @@ mod random_changes;
 mod random_queries;
 mod random_definitions;
 mod random_writes;
+mod range_deletes;
 mod reference;
 mod rejections;
 mod registry;

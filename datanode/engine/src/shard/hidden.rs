@@ -38,6 +38,14 @@ pub struct ChunkTombstones {
     pub time: Option<ColumnId>,
 }
 
+impl ChunkTombstones {
+    /// The schema with the time column alone, which is all that a tombstone without hashes needs.
+    fn time_schema(&self) -> Option<TableSchema> {
+        let position = self.schema.position_of(self.time?)?;
+        Some(TableSchema { version: self.schema.version, columns: vec![self.schema.columns[position].clone()] })
+    }
+}
+
 impl<F: DiskFile> LiveSegment<F> {
     /// Finds the rows that are hit by tombstones since the last call.
     pub async fn find_hits(&self, reader: &SegmentReader<F>, tombstones: &ChunkTombstones) -> Result<(), EngineError> {
@@ -62,7 +70,11 @@ impl<F: DiskFile> LiveSegment<F> {
         let mut matching = tombstones.list.matching(span, group.rows);
         matching.singly.retain(|(_, tombstone)| self.may_hit(tombstone, group.time));
 
-        let columns = &tombstones.schema.columns;
+        let has_only_ranges = matching.singly.iter().all(|(_, tombstone)| tombstone.rows.hashes.is_none());
+        let schema = if has_only_ranges && !matching.is_by_row { tombstones.time_schema() } else { None };
+        let schema = schema.as_ref().unwrap_or(&tombstones.schema);
+
+        let columns = &schema.columns;
         let selected = if matching.is_by_row {
             None
         } else {
@@ -79,7 +91,7 @@ impl<F: DiskFile> LiveSegment<F> {
 
         let count = rows.batch.num_rows();
         let origin = |row: usize| self.origin(&rows, row);
-        let mut candidates = CandidateRows::try_new(&rows.batch, &tombstones.schema, tombstones.time).map_err(flaw)?;
+        let mut candidates = CandidateRows::try_new(&rows.batch, schema, tombstones.time).map_err(flaw)?;
         let mut hits = RowsHit::new();
         for (lsn, tombstone) in matching.singly {
             let mut rows = candidates.hits(&tombstone, origin).map_err(flaw)?;

@@ -12,6 +12,10 @@ use crate::tombstone::RowTombstone;
 use crate::tombstone_list::{LsnSpan, TombstoneList};
 use crate::visibility::ReaderView;
 
+/// Length of a run from which a row group keeps no list of its deleted rows. A tombstone of a range may hide any number
+/// of rows, and no budget counts them.
+const LONG_RUN_ROWS: u32 = 4096;
+
 #[derive(Default)]
 pub struct SegmentHits {
     /// LSN of the last tombstone that was matched with all row groups.
@@ -43,6 +47,12 @@ impl TombstoneHit {
         let runs = rows.chunk_by(|row, next| row + 1 == *next).map(|run| (run[0], run.len() as u32)).collect();
         let bitmap = BitmapV3 { tombstone: lsn.0, row_group: row_group as u32, runs };
         (!rows.is_empty()).then(|| Self { tombstone: Rc::clone(tombstone), bitmap })
+    }
+
+    /// Whether a tombstone without hashes hides one long run, which mostly is the whole row group.
+    fn is_long_range(&self) -> bool {
+        let is_long_run = matches!(self.bitmap.runs[..], [(_, length)] if length >= LONG_RUN_ROWS);
+        is_long_run && self.tombstone.rows.hashes.is_none()
     }
 }
 
@@ -133,6 +143,9 @@ impl GroupHits {
             return rows_of(self.all(), |tombstone| tombstone.is_seen(view)).map(Rc::from);
         }
         if self.rows.is_none() {
+            if self.committed.iter().any(TombstoneHit::is_long_range) {
+                return rows_of(self.all(), |tombstone| tombstone.is_seen(view)).map(Rc::from);
+            }
             self.rows = rows_of(&self.committed, |_| true).map(Rc::from);
         }
         match rows_of(&self.undecided, |tombstone| tombstone.is_seen(view)) {

@@ -5,6 +5,7 @@ mod broadcast;
 mod following;
 mod shed_rows;
 mod pushed;
+mod time_range;
 mod locking_read;
 mod single_rows;
 

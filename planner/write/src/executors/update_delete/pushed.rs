@@ -198,6 +198,10 @@ impl WriteExecutor<'_> {
         pushed: &PushedChangePlan,
         snapshot: StatementSnapshot,
     ) -> Result<(u64, Option<StatementOutcome>), SqlError> {
+        if let Some(row_count) = Box::pin(self.delete_time_range(change, context, pushed, &snapshot)).await? {
+            return Ok((row_count, None));
+        }
+
         let table = &change.table;
         // R19: the statement keeps its command, so that its tombstones miss the rows of its BEFORE STATEMENT triggers.
         let checker = self.start_statement_checker(snapshot.command, context);
