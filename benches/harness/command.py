@@ -101,12 +101,12 @@ def publish(arguments: argparse.Namespace) -> list[str]:
         shutil.copy(DOCS / "performance.md", SMOKE)
 
     store = directory / "performance.json"
-    kept: Kept = json.loads(store.read_text()) if store.exists() else Kept(machine="", peers={}, steps={})
+    kept: Kept = json.loads(store.read_text()) if store.exists() else Kept(peers={}, steps={})
     if arguments.steps:
-        here = Kept(machine=machine(), peers=peer_versions(), steps={})
-        if kept["machine"] != here["machine"] or kept["peers"] != here["peers"]:
+        here = Kept(peers=peer_versions(), steps={})
+        if kept["peers"] != here["peers"]:
             if arguments.only and kept["steps"]:
-                sys.exit(f"{store} has figures of another machine or of other peers: run all steps, or delete it")
+                sys.exit(f"{store} has figures of other peers: run all steps, or delete it")
             kept = here
 
     commit = output("git", "-C", environment.ROOT, "rev-parse", "--short=8", f"{arguments.commit}^{{commit}}")
@@ -116,7 +116,7 @@ def publish(arguments: argparse.Namespace) -> list[str]:
         if result is None:
             failed.append(name)
             continue
-        kept["steps"][name] = {"commit": commit, "result": result}
+        kept["steps"][name] = {"commit": commit, "machine": machine(), "result": result}
         store.write_text(json.dumps(kept, indent=1) + "\n")
 
     page.write(directory, kept)

@@ -42,6 +42,7 @@ class Meridian(SqlServer):
         self.binary = binary
         self.topology = topology
         self.settings = list(settings)
+        self.niceness = 0
         self.url_options = {"sslmode": "disable"}
         self.roles = topology.roles()
         self.ports = [{listener: next(ports) for listener in LISTENERS} for _ in self.roles]
@@ -66,7 +67,8 @@ class Meridian(SqlServer):
 
         # The last value of a key counts.
         values = dict(setting.split("=", 1) for setting in [*keys, *self.settings])
-        self.spawn(node, [str(self.binary), "start", *(f"--set={key}={value}" for key, value in values.items())])
+        command = [str(self.binary), "start", *(f"--set={key}={value}" for key, value in values.items())]
+        self.spawn(node, ["nice", f"--adjustment={self.niceness}", *command])
 
     def restart(self, *settings: str) -> None:
         """For a single node. The settings replace earlier ones of their keys."""

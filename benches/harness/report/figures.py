@@ -23,11 +23,11 @@ Results = dict[str, Result]
 
 class KeptStep(TypedDict):
     commit: str
+    machine: str
     result: Result
 
 
 class Kept(TypedDict):
-    machine: str
     # Versions by name.
     peers: dict[str, str]
     steps: dict[str, KeptStep]

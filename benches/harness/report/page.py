@@ -52,15 +52,20 @@ def restarts(results: Results) -> str:
 
 
 def machine(kept: Kept) -> str:
-    steps_by_commit: dict[str, list[str]] = {}
+    """A step compares only its own figures, so steps may come from different builds and machines."""
+    steps_by_origin: dict[tuple[str, str], list[str]] = {}
     for name, step in kept["steps"].items():
-        steps_by_commit.setdefault(step["commit"], []).append(name)
-    if not steps_by_commit:
+        steps_by_origin.setdefault((step["machine"], step["commit"]), []).append(name)
+    if not steps_by_origin:
         return "Nothing is measured yet."
 
-    commits = " and ".join(
-        f"{commit} ({', '.join(steps)})" if len(steps_by_commit) > 1 else commit
-        for commit, steps in steps_by_commit.items()
-    )
+    paragraphs = []
+    for (hardware, commit), steps in steps_by_origin.items():
+        paragraph = f"{hardware}. Release build of commit {commit}."
+        if len(steps_by_origin) > 1:
+            paragraph += f" Steps: {', '.join(f'`{step}`' for step in steps)}."
+        paragraphs.append(paragraph)
+
     peers = ", ".join(f"{name} {version}" for name, version in kept["peers"].items())
-    return textwrap.fill(f"{kept['machine']}. Release build of commit {commits}. Peers: {peers}.", PAGE_WIDTH)
+    paragraphs.append(f"Peers: {peers}.")
+    return "\n\n".join(textwrap.fill(paragraph, PAGE_WIDTH, break_on_hyphens=False) for paragraph in paragraphs)

@@ -5,7 +5,7 @@ from dataclasses import replace
 from ..answers import Answers, check_same
 from ..databases import Meridian, Topology
 from ..meter import Cost, measuring, settle
-from ..report.scaling import PAIR_COUNTS
+from ..report.scaling import PAIR_COUNTS, PAIRS_MAX
 from ..run import Run, Step
 from ..senders import (
     METRICS,
@@ -24,20 +24,26 @@ from ..shape import Section, Shape
 SETTINGS = ["node.memory=2GiB", "data.wal_file=16MiB", "cluster.voters=1"]
 BY_TIME = f"SELECT create_hypertable('{TABLE}', 'time')"
 BY_DEVICE = f"SELECT create_distributed_hypertable('{TABLE}', 'time', 'device')"
+MAIN_LOADS = ["COPY", "line protocol"]
+# Senders of each access node.
+SENDERS = 16
+# Real senders have cores of their own. Behind the nodes' many threads, ours would send so seldom that each request
+# arrives alone, and no round forms.
+NODE_NICENESS = 19
 
 
 def scale_ingest(run: Run) -> None:
     rates = {}
-    for count in PAIR_COUNTS:
+    for count in PAIR_COUNTS if run.is_smoke else [*PAIR_COUNTS, PAIRS_MAX]:
         with start_pairs(run, count) as cluster:
             for name, load in everyday_loads(count).items():
-                if run.wants(name):
-                    rates[name, count] = 1 / max(row_costs(cluster, sized(run, load), run.repeats(8)))
+                if run.wants(name) and (count < PAIRS_MAX or name in MAIN_LOADS):
+                    rates[name, count] = 1 / max(row_costs(cluster, sized(run, load), run.repeats(SENDERS)))
                     run.record(f"{name}: rate on {count}", rates[name, count])
 
     for name, count in rates:
-        if count == 8:
-            run.record(f"{name}: gain of 8 over 2", rates[name, 8] / rates[name, 2])
+        if count in (8, PAIRS_MAX):
+            run.record(f"{name}: gain of {count} over 2", rates[name, count] / rates[name, 2])
 
 
 def everyday_loads(data_nodes: int) -> dict[str, Load]:
@@ -63,7 +69,7 @@ def pairs(run: Run) -> None:
     for count in PAIR_COUNTS:
         with start_pairs(run, count) as cluster:
             for load in (tuned_copy(count), lines, remote):
-                costs = row_costs(cluster, sized(run, load), run.repeats(16))
+                costs = row_costs(cluster, sized(run, load), run.repeats(SENDERS))
                 rows_a_second = 10e6 if load.protocol == "remote" else 10e6 / METRICS
 
                 title = f"{count} pairs, {load.protocol}"
@@ -94,7 +100,9 @@ def tuned_copy(data_nodes: int) -> Load:
 
 
 def start_pairs(run: Run, count: int) -> Meridian:
-    return run.meridian(*SETTINGS, topology=Topology(access=count, data=count, replicas=min(2, count)))
+    cluster = run.meridian(*SETTINGS, topology=Topology(access=count, data=count, replicas=min(2, count)))
+    cluster.niceness = NODE_NICENESS
+    return cluster
 
 
 def sized(run: Run, load: Load) -> Load:
