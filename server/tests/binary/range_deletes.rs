@@ -80,6 +80,23 @@ async fn each_type_of_time_deletes_the_rows_that_a_query_selects() {
 }
 
 #[tokio::test]
+async fn estimates_leave_out_the_rows_of_ranges() {
+    let node = ServerNode::start();
+    let sql = node.connect().await;
+    create_numbered(&sql, 50_000).await;
+    let counts = "SELECT count(*), approximate_row_count('t') FROM t";
+
+    assert_eq!(delete(&sql, "time < 15000").await, 15_000);
+    assert_eq!(delete(&sql, "time < 30000").await, 15_000);
+    sql.wait_for(counts, &["20000|20000"]).await;
+
+    // Compression puts the deleted rows into one segment with later rows of their range.
+    sql.run("INSERT INTO t SELECT n, n FROM generate_series(0, 4999) n").await;
+    sql.run("ALTER TABLE t SET (timescaledb.compress); SELECT compress_chunk(c) FROM show_chunks('t') c").await;
+    sql.wait_for(counts, &["25000|25000"]).await;
+}
+
+#[tokio::test]
 async fn a_range_waits_only_for_its_own_rows() {
     let node = ServerNode::start();
     let (sql, other, observer) = (node.connect().await, node.connect().await, node.connect().await);

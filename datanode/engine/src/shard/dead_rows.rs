@@ -5,6 +5,7 @@ use std::rc::Rc;
 use std::time::Instant;
 
 use meridian_proto::Ts;
+use meridian_proto::row_hash::numbers_of_times;
 
 use super::Inner;
 use super::chunk::ChunkState;
@@ -51,18 +52,29 @@ impl<D: Disk> ChunkState<D> {
         let later = tombstones.iter().filter(|tombstone| tombstone.commit() > emptied_upto);
         let named: usize = later.filter_map(|tombstone| tombstone.rows.hashes.as_ref()).map(Vec::len).sum();
         let in_segments: u64 = self.segments.iter().map(|segment| estimate_rows_in(segment, &ranges)).sum();
-        let in_memory = emptied_upto.map_or(0, |snapshot| self.count_in_memory_upto(snapshot));
+        let in_memory = if ranges.is_empty() { 0 } else { self.count_in_memory(&ranges) };
         (named + in_memory) as u64 + in_segments
     }
 
-    fn count_in_memory_upto(&self, snapshot: Ts) -> usize {
+    fn count_in_memory(&self, ranges: &[&RowTombstone]) -> usize {
+        let time_position = self.sort.time.and_then(|time| self.schema.position_of(time));
         let frozen = self.frozen.iter().flat_map(|frozen| &frozen.contents.committed);
-        let batches = self.memtable.contents().committed.iter().chain(frozen);
-        batches.map(|rows| rows.each_commit().filter(|commit| *commit <= snapshot.0).count()).sum()
+
+        let mut count = 0;
+        for rows in self.memtable.contents().committed.iter().chain(frozen) {
+            let times = time_position.and_then(|position| numbers_of_times(rows.batch.columns().get(position)?).ok());
+            for (row, commit) in rows.each_commit().enumerate() {
+                let time = times.as_ref().map(|times| (times.value(row), times.value(row)));
+                let is_hidden = ranges.iter().any(|range| commit <= range.snapshot.0 && range.rows.overlaps(time));
+                count += usize::from(is_hidden);
+            }
+        }
+        count
     }
 }
 
-/// The rows of a segment that tombstones of whole ranges hide, if its rows are spread evenly over its times.
+/// The rows of a segment that tombstones of whole ranges hide, if its rows are spread evenly over its times. A segment
+/// may also have later rows in such a range, and then only the hits that readers have found tell its dead rows.
 fn estimate_rows_in<F: DiskFile>(segment: &LiveSegment<F>, ranges: &[&RowTombstone]) -> u64 {
     let newest = segment.commit.get().or(segment.stored.commits.map(|(_, max)| Ts(max)));
     let mut share = 0.0;
@@ -74,7 +86,10 @@ fn estimate_rows_in<F: DiskFile>(segment: &LiveSegment<F>, ranges: &[&RowTombsto
             None => 1.0,
         };
     }
-    (segment.stored.rows as f64 * f64::min(share, 1.0)) as u64
+    let estimate = (segment.stored.rows as f64 * f64::min(share, 1.0)) as u64;
+
+    let is_mixed = ranges.iter().any(|range| newest > Some(range.snapshot));
+    if is_mixed { estimate.max(segment.hits.count_in_ranges()) } else { estimate }
 }
 
 /// Number of times in a range with both ends.

@@ -102,6 +102,26 @@ impl SegmentHits {
         self.by_row_group.borrow_mut().get_mut(&row_group)?.hidden(view)
     }
 
+    /// Number of the rows that committed tombstones without hashes are known to hit.
+    pub fn count_in_ranges(&self) -> u64 {
+        let is_range = |tombstone: &RowTombstone| tombstone.commit().is_some() && tombstone.rows.hashes.is_none();
+        let mut count = 0;
+        for group in self.by_row_group.borrow().values() {
+            let hits = group.all().filter(|hit| is_range(&hit.tombstone));
+            let mut runs: Vec<(u32, u32)> = hits.flat_map(|hit| hit.bitmap.runs.iter().copied()).collect();
+            runs.sort_unstable();
+
+            // Ranges may overlap.
+            let mut counted_before = 0;
+            for (first, length) in runs {
+                let end = counted_before.max(first + length);
+                count += u64::from(end - counted_before.max(first));
+                counted_before = end;
+            }
+        }
+        count
+    }
+
     /// The bitmaps of the chunk's current tombstones, for a manifest.
     pub fn store(&self, segment: SegmentId, tombstones: &TombstoneList) -> Option<SegmentBitmapsV3> {
         let matched = LsnSpan { after: Lsn(0), upto: self.upto() };
