@@ -16,6 +16,7 @@ mod group_progress;
 
 mod lock_rounds;
 mod lock_marks;
+mod range_deletes;
 mod spreading;
 mod held_rows;
 mod held_writes;
