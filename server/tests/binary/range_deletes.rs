@@ -2,8 +2,8 @@
 
 use crate::common::{ServerCluster, ServerNode, SqlClient, until};
 
-/// Room for the hashes of some 60,000 rows. A larger DELETE succeeds only as a range.
-const LITTLE_ROOM: [&str; 2] = ["--set", "data.deletion_memory=1MiB"];
+/// Room for the hashes of some 4,000 rows. A larger DELETE succeeds only as a range.
+const LITTLE_ROOM: [&str; 2] = ["--set", "data.deletion_memory=64KiB"];
 const SUMMARY: &str = "SELECT count(*), min(n), max(n) FROM t";
 
 /// Creates rows with the times from 0 to below `count`, in chunks of 50,000.
@@ -22,6 +22,7 @@ async fn a_range_needs_no_memory_for_its_rows_and_outlives_a_crash_and_a_purge()
     let mut node = ServerNode::start_with(&[&LITTLE_ROOM[..], &["--set", "data.history=3s"]].concat());
     let sql = node.connect().await;
     create_numbered(&sql, 400_000).await;
+    assert_eq!(sql.fail("DELETE FROM t WHERE time < 40000 AND n >= 0").await.0, "53200");
     assert_eq!(delete(&sql, "time > 9 AND time <= 389999").await, 389_990);
 
     // The keys are free again, and the tombstones miss later rows.
