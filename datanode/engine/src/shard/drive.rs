@@ -73,7 +73,12 @@ impl<D: Disk> Inner<D> {
             match effect {
                 ReplicaEffect::Log(record) => {
                     match &record.body {
-                        RecordBody::Rows(_) => state.pending.hold_rows(record.lsn, None, record.bytes()),
+                        RecordBody::Rows(rows) => {
+                            state.pending.hold_rows(record.lsn, None, record.bytes());
+                            if let Some(deleted) = &rows.deleted {
+                                state.pending.hold_tombstone(record.lsn, deleted.memory_bytes());
+                            }
+                        }
                         RecordBody::Local(LocalRecord::Cut) => state.pending.drop_rows_after(record.lsn),
                         _ => {}
                     }

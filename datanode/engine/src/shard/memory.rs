@@ -27,6 +27,8 @@ pub struct WriteMemory {
     pub intent_bytes: Cell<usize>,
     /// Memory of the listed tombstones, which no flush frees.
     tombstone_bytes: Cell<usize>,
+    /// Memory that the tombstones of unacknowledged records will take.
+    pending_tombstone_bytes: Cell<usize>,
     pub freed: ShardSignal,
     pub waiting_writers: WaitingWriters,
 }
@@ -37,7 +39,11 @@ impl<D: Disk> Inner<D> {
         let mut state = chunk.state.borrow_mut();
         let (memory, intent_bytes) = (state.memory_bytes(), state.memtable.intent_bytes());
         let (pending, tombstones) = (state.pending.bytes(), state.replica.state().tombstone_bytes);
+        let pending_tombstones = state.pending.tombstone_bytes();
         let result = change(&mut state);
+        self.memory
+            .pending_tombstone_bytes
+            .update(|bytes| bytes + state.pending.tombstone_bytes() - pending_tombstones);
         if !chunk.is_removed() {
             self.count_tombstones(tombstones, state.replica.state().tombstone_bytes);
         }
@@ -64,7 +70,8 @@ impl<D: Disk> Inner<D> {
     /// Rejects a tombstone that does not fit. Waiting is no use: only a purge frees this memory.
     pub fn check_room_for(&self, deleted: &DeletedRows) -> Result<(), Rejection> {
         let bytes_max = self.options.tombstone_bytes_max;
-        if self.memory.tombstone_bytes.get() + deleted.memory_bytes() <= bytes_max {
+        let taken_bytes = self.memory.tombstone_bytes.get() + self.memory.pending_tombstone_bytes.get();
+        if taken_bytes + deleted.memory_bytes() <= bytes_max {
             return Ok(());
         }
         Err(Rejection::Memory(format!(

@@ -23,6 +23,9 @@ pub struct PendingRecords {
     /// Memory of each record's rows, with the batch if this replica has decoded it already.
     rows: BTreeMap<Lsn, (Option<RecordBatch>, usize)>,
     bytes: usize,
+    /// Memory that each record's tombstone will take once it is listed.
+    tombstones: BTreeMap<Lsn, usize>,
+    tombstone_bytes: usize,
     waiters: BTreeMap<Lsn, Vec<AckWaiter>>,
 }
 
@@ -83,7 +86,15 @@ impl PendingRecords {
         });
     }
 
+    /// Counts the tombstone of a record, until [`Self::take_rows`] or a cut.
+    pub fn hold_tombstone(&mut self, lsn: Lsn, bytes: usize) {
+        self.tombstone_bytes += bytes;
+        self.tombstone_bytes -= self.tombstones.insert(lsn, bytes).unwrap_or(0);
+    }
+
     pub fn take_rows(&mut self, lsn: Lsn) -> Option<(RecordBatch, usize)> {
+        self.tombstone_bytes -= self.tombstones.remove(&lsn).unwrap_or(0);
+
         let (batch, bytes) = self.rows.remove(&lsn)?;
         self.bytes -= bytes;
         Some((batch?, bytes))
@@ -96,10 +107,15 @@ impl PendingRecords {
 
     pub fn drop_rows_after(&mut self, lsn: Lsn) {
         self.bytes -= self.rows.split_off(&lsn.next()).values().map(|(_, bytes)| bytes).sum::<usize>();
+        self.tombstone_bytes -= self.tombstones.split_off(&lsn.next()).values().sum::<usize>();
     }
 
     pub fn bytes(&self) -> usize {
         self.bytes
+    }
+
+    pub fn tombstone_bytes(&self) -> usize {
+        self.tombstone_bytes
     }
 }
 

@@ -68,9 +68,6 @@ impl<D: Disk> Shard<D> {
         if inner.is_read_only() {
             return Err(read_only());
         }
-        if let Some(deleted) = write.deleted.as_deref() {
-            inner.check_room_for(deleted)?;
-        }
 
         inner.wait_for_memory(write.transaction, write.rows.len()).await?;
         Ok(())
@@ -79,6 +76,13 @@ impl<D: Disk> Shard<D> {
     /// Appends a write after [`Self::wait_for_room`]. In `kept_columns` each deleted row equals an added one.
     pub fn append_now(&self, write: &ReplicaWrite, kept_columns: &[u32]) -> Result<AppendedWrite<D>, Rejection> {
         let chunk = self.inner().chunk(write.chunk)?;
+        // Checked only now, since writes that wait together would all find the same room.
+        if let Some(deleted) = write.deleted.as_deref()
+            && !self.has_write(write)?
+        {
+            self.inner().check_room_for(deleted)?;
+        }
+
         let version = self.inner().cluster_version.get();
         let started = self.inner().start(&chunk, |state| state.write(write, kept_columns, version))?;
         Ok(AppendedWrite { chunk, started })

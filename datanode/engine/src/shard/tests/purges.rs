@@ -212,6 +212,27 @@ fn deletes_are_rejected_when_tombstone_memory_is_full() {
 }
 
 #[test]
+fn deletes_that_arrive_together_share_the_memory_for_tombstones() {
+    simulate(1, async {
+        let limited = ShardOptions { tombstone_bytes_max: 10_000, ..options(&simulated()) };
+        let (shard, _) = open(&SimulatedDisk::new(1), limited).await.unwrap();
+        shard.write(write(1, 0..200)).await.unwrap();
+
+        let (first, second) = (reload(2, 20, 0..100), reload(3, 20, 100..200));
+        shard.wait_for_room(&first).await.unwrap();
+        shard.wait_for_room(&second).await.unwrap();
+        let appended = shard.append_now(&first, &[]).unwrap();
+        assert_eq!(shard.append_now(&second, &[]).err().unwrap().sqlstate(), "53200");
+
+        // A duplicate needs no room, and an acknowledged tombstone counts only once.
+        shard.write(first).await.unwrap();
+        appended.acknowledged().await.unwrap();
+        shard.write(reload(4, 40, 100..140)).await.unwrap();
+        shard.close().await;
+    });
+}
+
+#[test]
 fn a_few_deleted_rows_stay_until_they_are_many_or_old() {
     const ROWS: u64 = 100_000;
     const DELAY: Duration = Duration::from_secs(7200);
