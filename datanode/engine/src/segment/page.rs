@@ -106,8 +106,23 @@ pub struct PageParts<'a> {
     pub values: Cow<'a, [u8]>,
 }
 
+/// A page's parts, whose values may still have zstd.
+struct StoredParts<'a> {
+    encoding: PageEncoding,
+    mask: Option<Vec<u8>>,
+    values: &'a [u8],
+    has_zstd: bool,
+    /// The size of the values without zstd.
+    values_raw: usize,
+}
+
 /// Takes a page apart, which must have `rows` rows and at most `values_max` bytes of values.
 pub fn unframe<'a>(page: &'a [u8], rows: usize, values_max: usize) -> Result<PageParts<'a>, DecodeFailure> {
+    let StoredParts { encoding, mask, values, has_zstd, values_raw } = split(page, rows, values_max)?;
+    Ok(PageParts { encoding, mask, values: part(values, has_zstd, values_raw)? })
+}
+
+fn split(page: &[u8], rows: usize, values_max: usize) -> Result<StoredParts<'_>, DecodeFailure> {
     let mut input = DecodeInput::new(page);
     let [code, flags, zero_a, zero_b] = input.array::<4>()?;
     let encoding = PageEncoding::from_code(code).ok_or(DecodeFailure("the page's encoding is unknown"))?;
@@ -128,9 +143,9 @@ pub fn unframe<'a>(page: &'a [u8], rows: usize, values_max: usize) -> Result<Pag
         0 => return Err(DecodeFailure("the page has a null mask that its header does not mention")),
         _ => Some(part(mask, flags & MASK_ZSTD != 0, rows.div_ceil(8))?.into_owned()),
     };
-    let values = part(input.take(value_bytes)?, flags & VALUES_ZSTD != 0, values_raw)?;
+    let values = input.take(value_bytes)?;
     input.finish()?;
-    Ok(PageParts { encoding, mask, values })
+    Ok(StoredParts { encoding, mask, values, has_zstd: flags & VALUES_ZSTD != 0, values_raw })
 }
 
 /// The size of a page's values before zstd, by its header alone.
@@ -144,11 +159,21 @@ pub fn has_zstd(page: &[u8]) -> bool {
 
 /// The same page without zstd, so that it can be read in parts.
 pub fn decompressed(page: &[u8], rows: usize) -> Result<Arc<[u8]>, DecodeFailure> {
-    let PageParts { mask, values, .. } = unframe(page, rows, DECODED_BYTES_MAX)?;
+    let StoredParts { mask, values, has_zstd, values_raw, .. } = split(page, rows, DECODED_BYTES_MAX)?;
     let mask = mask.unwrap_or_default();
-    let lengths = [rows, mask.len(), values.len(), values.len()].map(|length| (length as u32).to_le_bytes());
-    let head = [page[0], page[1] & NULLS, 0, 0];
-    Ok([&head, lengths.as_flattened(), &mask, &values].concat().into())
+    let lengths = [rows, mask.len(), values_raw, values_raw].map(|length| (length as u32).to_le_bytes());
+    let head = [&[page[0], page[1] & NULLS, 0, 0], lengths.as_flattened(), &mask].concat();
+
+    // The values go straight to their place: fresh memory for a copy of megabytes costs as much as zstd does.
+    let mut whole: Arc<[u8]> = std::iter::repeat_n(0, head.len() + values_raw).collect();
+    let (head_place, values_place) = Arc::make_mut(&mut whole).split_at_mut(head.len());
+    head_place.copy_from_slice(&head);
+    if has_zstd {
+        section::expand_into(values, values_place)?;
+    } else {
+        values_place.copy_from_slice(&part(values, false, values_raw)?);
+    }
+    Ok(whole)
 }
 
 /// One part of a page, which has `raw` bytes when decompressed.

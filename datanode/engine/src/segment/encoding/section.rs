@@ -11,6 +11,7 @@ use std::borrow::Cow;
 use std::cell::RefCell;
 
 use zstd::bulk::{Compressor, Decompressor};
+use zstd::zstd_safe::WriteBuf;
 
 use super::{DECODED_BYTES_MAX, DecodeFailure, DecodeInput};
 
@@ -82,8 +83,19 @@ pub fn read<'a>(input: &mut DecodeInput<'a>, bytes_max: usize) -> Result<Cow<'a,
 /// Decompresses a frame to `raw` bytes, a size that the caller has checked.
 pub fn expand(frame: &[u8], raw: usize) -> Result<Vec<u8>, DecodeFailure> {
     let mut bytes = Vec::with_capacity(raw);
-    match DECOMPRESSOR.with_borrow_mut(|decompressor| decompressor.decompress_to_buffer(frame, &mut bytes)) {
-        Ok(length) if length == raw => Ok(bytes),
+    decompress(frame, &mut bytes, raw)?;
+    Ok(bytes)
+}
+
+/// Decompresses a frame that must fill these bytes.
+pub fn expand_into(frame: &[u8], bytes: &mut [u8]) -> Result<(), DecodeFailure> {
+    let raw = bytes.len();
+    decompress(frame, bytes, raw)
+}
+
+fn decompress(frame: &[u8], bytes: &mut (impl WriteBuf + ?Sized), raw: usize) -> Result<(), DecodeFailure> {
+    match DECOMPRESSOR.with_borrow_mut(|decompressor| decompressor.decompress_to_buffer(frame, bytes)) {
+        Ok(length) if length == raw => Ok(()),
         _ => Err(DecodeFailure("a part of the page does not decompress")),
     }
 }
