@@ -6,6 +6,7 @@ mod frame;
 mod integers;
 mod numerics;
 mod like;
+mod integer_list;
 mod by_span;
 mod expression;
 mod conjunction;

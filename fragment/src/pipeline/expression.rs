@@ -14,6 +14,7 @@ use meridian_proto::rows::bits_of;
 
 use super::by_span::RowSpans;
 use super::frame::VectorFrame;
+use super::integer_list::IntegerList;
 use super::integers::{IntegerExpr, as_integers};
 use super::like::SubstringPattern;
 use crate::join::{JoinExprRef, columns_read, is_volatile, position_of};
@@ -27,6 +28,8 @@ const ENTRIES_PER_ROW_MAX: usize = 2;
 const ENTRY_BYTES_MAX: usize = 1 << 10;
 /// Rows of a vector from which its spans are looked for. Short statements are spared the look at their expressions.
 const SPANNED_ROWS_MIN: usize = 64;
+/// Rows of a vector from which a list of integers gets its bits. Fewer are compared sooner than the bits are cleared.
+const LISTED_ROWS_MIN: usize = 512;
 
 pub(super) struct VectorExpr {
     pub expr: JoinExprRef,
@@ -40,6 +43,8 @@ pub(super) struct VectorExpr {
     by_entry: Option<(ArrayRef, Option<ArrayRef>)>,
     /// The spans of time in which the value does not change, once they were looked for.
     grain: OnceLock<Option<Grain>>,
+    /// The bits of an `IN` list, once they were looked for.
+    list: OnceLock<Option<IntegerList>>,
 }
 
 impl VectorExpr {
@@ -56,6 +61,7 @@ impl VectorExpr {
             inputs: None,
             by_entry: None,
             grain: OnceLock::new(),
+            list: OnceLock::new(),
         })
     }
 
@@ -73,6 +79,12 @@ impl VectorExpr {
             && let Some(values) = as_integers(&frame.compact(ranges.column)?)
         {
             return Ok(Arc::new(ranges.test(&values)));
+        }
+        if frame.row_count >= LISTED_ROWS_MIN
+            && let Some(list) = self.list.get_or_init(|| IntegerList::of(&self.expr, &frame.schema))
+            && let Some(values) = as_integers(&frame.compact(list.column)?)
+        {
+            return Ok(Arc::new(list.test(&values)));
         }
         if let Some(values) = self.by_dictionary(frame)? {
             return Ok(values);
