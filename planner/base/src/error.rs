@@ -223,9 +223,8 @@ impl From<CompressionError> for SqlError {
 fn hint_of(rejection: Rejection) -> Option<String> {
     let hint = match rejection {
         Rejection::Catalog { hint, .. } => return hint,
-        Rejection::Memory(_) => {
-            "Send it again later, or less at a time, or raise \"data.memtable\" or \"data.scan_memory\"."
-        }
+        // Several limits give this rejection, so its message names the setting.
+        Rejection::Memory(_) => "Send it again later, or less at a time.",
         Rejection::Overloaded(_) => "Use fewer connections at once, and send it again later.",
         Rejection::DiskFull(_) => DISK_FULL_HINT,
         Rejection::Snapshot { .. } => {
@@ -247,7 +246,7 @@ mod tests {
     fn resource_errors_have_hints() {
         let full = |rejection: Rejection| SqlError::from(rejection);
         for (rejection, sqlstate, key) in [
-            (Rejection::Memory("x".to_owned()), "53200", "data.memtable"),
+            (Rejection::Memory("x".to_owned()), "53200", "less at a time"),
             (Rejection::Overloaded("x".to_owned()), "53300", "connections"),
             (Rejection::DiskFull("x".to_owned()), "53100", "space"),
             (

@@ -77,7 +77,8 @@ impl ScanBudget {
             }
             let left = deadline.saturating_duration_since(executor::now());
             if left.is_zero() || !wait_at_most(freed, left).await && !self.fits(bytes) {
-                let reason = "scans of the shard have no memory left; run fewer queries at once, or give scans more";
+                let reason =
+                    "scans of the shard have no memory left; run fewer queries at once, or raise data.scan_memory";
                 return Err(Rejection::Memory(reason.to_owned()));
             }
         }

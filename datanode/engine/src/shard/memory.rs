@@ -126,8 +126,7 @@ impl<D: Disk> Inner<D> {
             self.flushes.wanted.raise();
             let left = deadline.saturating_duration_since(executor::now());
             if left.is_zero() || !wait_at_most(freed, left).await {
-                let reason =
-                    "rows arrive faster than they can be flushed; write more slowly, or give memtables more memory";
+                let reason = "rows arrive faster than they can be flushed; write more slowly, or raise data.memtable";
                 return Err(Rejection::Memory(reason.to_owned()));
             }
         }
@@ -144,10 +143,15 @@ impl<D: Disk> Inner<D> {
         self.memory.waiting_writers.borrow().values().map(|waiting| waiting.since).min()
     }
 
-    /// Whether the counter equals the memory that the chunks hold.
+    /// Whether the counters equal the memory that the chunks hold.
     pub fn is_counted_right(&self) -> bool {
-        let held: usize = self.chunks.borrow().values().map(|chunk| chunk.state.borrow().memory_bytes()).sum();
-        held == self.memory_bytes() && self.held_tombstone_bytes() == self.memory.tombstone_bytes.get()
+        let chunks = self.chunks.borrow();
+        let held: usize = chunks.values().map(|chunk| chunk.state.borrow().memory_bytes()).sum();
+        let pending: usize = chunks.values().map(|chunk| chunk.state.borrow().pending.tombstone_bytes()).sum();
+
+        held == self.memory_bytes()
+            && self.held_tombstone_bytes() == self.memory.tombstone_bytes.get()
+            && pending == self.memory.pending_tombstone_bytes.get()
     }
 }
 
