@@ -19,14 +19,17 @@ use tracing::{debug, info};
 use crate::bridge::{ShardHandle, ShardLane};
 use crate::replica_roles::ReplicaRoles;
 use crate::request::ChunkRef;
+use crate::write_clock::WriteClock;
 
 /// Rows of a period at the first attempt. Fewer are scanned in milliseconds in any order.
 const FIRST_ATTEMPT_ROWS: u64 = 100_000;
 /// Slots among which these rows are shared at most. A chunk with fewer rows would be a poor sample.
 const SLOTS_COUNTED_MAX: u32 = 32;
 
-/// Interval of the looks at the chunks while rows are written. A bulk load needs longer to fill a memtable.
+/// Interval of the looks at the chunks while rows are written.
 const TICK: Duration = Duration::from_millis(500);
+/// Least interval during a bulk load, since a look visits each chunk of the node.
+const BULK_TICK: Duration = Duration::from_millis(50);
 /// Ticks between two looks without writes, which find a choice that DDL has reopened.
 const IDLE_TICKS: u32 = 10;
 const PROPOSE_WAIT: Duration = Duration::from_secs(5);
@@ -53,7 +56,7 @@ impl Attempts {
 pub async fn propose_for_ever(cluster: &Cluster, roles: &ReplicaRoles) {
     let mut undecided = UndecidedTables::new();
     for tick in (0..IDLE_TICKS).cycle() {
-        tokio::time::sleep(TICK).await;
+        wait_for_tick(&roles.writes).await;
         let view = cluster.catalog.current();
         if view.cluster_version() < ClusterVersion::SECOND || (tick > 0 && !roles.writes.is_busy()) {
             continue;
@@ -69,6 +72,12 @@ pub async fn propose_for_ever(cluster: &Cluster, roles: &ReplicaRoles) {
             attempt_on(cluster, roles, shard, &mut undecided).await;
         }
     }
+}
+
+/// A bulk load can reach its first flush within one tick. That segment would stay in order of time until compression.
+async fn wait_for_tick(writes: &WriteClock) {
+    tokio::time::sleep(BULK_TICK).await;
+    _ = tokio::time::timeout(TICK - BULK_TICK, writes.wait_for_bulk()).await;
 }
 
 fn is_undecided(table: &Table) -> bool {

@@ -182,6 +182,7 @@ impl DataServiceState {
             self.note_replaced(&local, &write, replaced)?;
         }
 
+        self.roles.writes.note_rows(write.rows.len());
         let _room = self.write_room(&local, write.rows.len()).await?;
         let _held = (self.roles.gates.enter(chunk).await?, own_locks);
 
