@@ -7,8 +7,9 @@ use tokio::sync::Notify;
 
 /// Time after a write for which further ones are expected.
 const LULL_MS: u64 = 1000;
-/// Bytes of rows after which a waiter is woken. A load is first flushed at sixteen times as much.
-const BULK_BYTES: u64 = 2 << 20;
+/// Bytes of rows after which a waiter is woken. A load is first flushed at twice as much, and a choice of series that
+/// comes earlier than needed sees fewer rows.
+const BULK_BYTES: u64 = 16 << 20;
 
 pub struct WriteClock {
     started: Instant,
@@ -68,10 +69,10 @@ mod tests {
             writes.wait_for_bulk().now_or_never().is_some()
         };
 
-        assert!(!ends_after(20));
+        assert!(!ends_after(167));
         assert!(ends_after(1));
         assert!(!ends_after(0));
-        assert!(ends_after(100));
+        assert!(ends_after(1000));
         assert!(!ends_after(0));
     }
 }
