@@ -16,7 +16,6 @@ use std::path::PathBuf;
 use std::rc::Rc;
 
 use bytes::Bytes;
-use futures::lock::Mutex;
 use meridian_proto::ChunkId;
 use tracing::debug;
 
@@ -27,6 +26,7 @@ use self::recovery::{FileState, WalFileEntry};
 use crate::disk::{self, AlignedBuffer, BLOCK_BYTES, Disk, DiskFile};
 use crate::error::EngineError;
 use crate::layout;
+use crate::pace::TurnLock;
 use crate::record::LogRecord;
 
 pub use header::WalOwner;
@@ -78,7 +78,7 @@ pub struct Wal<D: Disk> {
     retired_upto: Cell<u64>,
     reach: WalReach<D>,
     /// Locked while a file is created, renamed or deleted.
-    shape: Mutex<()>,
+    shape: TurnLock,
     /// Lists the chunks that have a manifest, for the first batch of a file.
     inventory: RefCell<ChunkInventory>,
 }
@@ -136,7 +136,7 @@ impl<D: Disk> Wal<D> {
             begun: RefCell::new(BTreeMap::new()),
             sequence_next: Cell::new(files.last().map_or(1, |file| file.sequence + 1)),
             retired_upto: Cell::new(0),
-            shape: Mutex::new(()),
+            shape: TurnLock::default(),
             inventory: RefCell::new(Box::new(Vec::new)),
         };
         let mut last_end = 0;

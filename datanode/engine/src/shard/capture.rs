@@ -3,7 +3,6 @@
 use std::rc::Rc;
 
 use bytes::Bytes;
-use futures::lock::MutexGuard;
 use meridian_proto::{ChunkId, ClusterId, ColumnId, Epoch, Rejection, SchemaVersion, SegmentId, TransactionId, Ts};
 
 use super::Shard;
@@ -14,7 +13,7 @@ use crate::error::EngineError;
 
 use crate::manifest::{self, ManifestV3};
 use crate::objects::SegmentFile;
-use crate::pace::breathe;
+use crate::pace::{TurnGuard, breathe};
 use crate::replica::planted::{EngineBug, is_planted};
 use crate::segment::{SegmentExpectation, SegmentRelabeler};
 
@@ -111,7 +110,7 @@ impl<D: Disk> Shard<D> {
     async fn flushed_manifest<'a>(
         &self,
         chunk: &'a Rc<ShardChunk<D>>,
-    ) -> Result<(ManifestV3, MutexGuard<'a, ()>), Rejection> {
+    ) -> Result<(ManifestV3, TurnGuard<'a>), Rejection> {
         loop {
             let needed = chunk.state.borrow().replica.acknowledged();
             let flushed = self.flush_in_background(Rc::clone(chunk)).await;

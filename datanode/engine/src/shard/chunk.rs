@@ -10,7 +10,6 @@ use std::time::Instant;
 
 use arrow::datatypes::SchemaRef;
 use arrow::error::ArrowError;
-use futures::lock::Mutex;
 use meridian_proto::schema::TableSchema;
 use meridian_proto::sqlstate::DATA_CORRUPTED;
 use meridian_proto::{ChunkId, Epoch, Lsn, Rejection, SchemaVersion, SegmentId, TableId};
@@ -29,7 +28,7 @@ use crate::keys::SeriesTracker;
 use crate::layout;
 use crate::manifest::{CompressionV2, ManifestV3, VersionInvariant};
 use crate::memtable::{FrozenMemtable, MemoryRows, Memtable, MemtableRead};
-use crate::pace::executor;
+use crate::pace::{TurnLock, executor};
 use crate::record::SpecBody;
 use crate::replica::{Replica, ReplicaState};
 use crate::scan::{ScanSpec, SortKey};
@@ -43,11 +42,11 @@ pub struct ShardChunk<D: Disk> {
     pub state: RefCell<ChunkState<D>>,
     life: Cell<ChunkPhase>,
     /// Locked while a compression request is logged and carried out. Locked before the shard's rewrite lock.
-    pub compressing: Mutex<()>,
+    pub compressing: TurnLock,
     /// Locked while segments are rewritten, or the chunk is removed. Locked before `flushing`.
-    pub rewriting: Mutex<()>,
+    pub rewriting: TurnLock,
     /// Locked while the chunk's manifest is replaced, for example by a flush, or the chunk is removed.
-    pub flushing: Mutex<()>,
+    pub flushing: TurnLock,
     /// Earliest retry of a failed rewrite.
     pub rewrite_after: Cell<Option<Instant>>,
     pub leftovers: Rc<ObsoleteFiles>,
@@ -141,9 +140,9 @@ impl<D: Disk> ShardChunk<D> {
             directory: layout::chunk_directory(&options.directory, id),
             state: RefCell::new(state),
             life: Cell::new(ChunkPhase::Live),
-            compressing: Mutex::new(()),
-            rewriting: Mutex::new(()),
-            flushing: Mutex::new(()),
+            compressing: TurnLock::default(),
+            rewriting: TurnLock::default(),
+            flushing: TurnLock::default(),
             rewrite_after: Cell::new(None),
             leftovers: ObsoleteFiles::new(id, due),
             health: Cell::new(ReplicaHealth::Sound),

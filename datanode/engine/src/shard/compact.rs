@@ -1,10 +1,8 @@
 //! Compaction in the background: one job at a time over all chunks of the shard, so that one memory budget is enough.
 
-use std::cell::Cell;
 use std::rc::Rc;
 use std::time::{Duration, Instant};
 
-use futures::lock::{Mutex, MutexGuard};
 use meridian_proto::ChunkId;
 use tracing::debug;
 
@@ -17,7 +15,7 @@ use super::rewrite::{CompressionChange, RowEdit, SegmentRewrite};
 use crate::disk::{Disk, DiskFile};
 use crate::error::EngineError;
 use crate::pace::executor::{self, TaskQueue};
-use crate::pace::{ShardSignal, wait_at_most};
+use crate::pace::{ShardSignal, TurnGuard, TurnLock, Urgency, wait_at_most};
 
 /// Pause before a chunk is retried whose rewrite failed: the cause, damage or a full disk, does not pass at once.
 const RETRY_AFTER: Duration = Duration::from_secs(60);
@@ -27,29 +25,16 @@ pub struct RewriteScheduler {
     /// Chunks with work in the background.
     pub due: Rc<DueWork>,
     /// Locked during a rewrite of any chunk.
-    pub running: Mutex<()>,
+    pub running: TurnLock,
     /// Raised when a compaction ends.
     pub finished: ShardSignal,
-    /// Rewrites that statements wait for, and that have not begun yet. No other rewrite begins before them.
-    urgent_count: Cell<usize>,
-    urgent_dequeued: ShardSignal,
-}
-
-/// Counts an urgent rewrite as queued until it is dropped.
-struct UrgentWaitGuard<'a>(&'a RewriteScheduler);
-
-impl Drop for UrgentWaitGuard<'_> {
-    fn drop(&mut self) {
-        self.0.urgent_count.set(self.0.urgent_count.get() - 1);
-        self.0.urgent_dequeued.raise();
-    }
 }
 
 /// The right to rewrite a chunk.
 pub struct RewriteGuard<'a, D: Disk> {
     inner: &'a Inner<D>,
     chunk: &'a Rc<ShardChunk<D>>,
-    _locks: [MutexGuard<'a, ()>; 2],
+    _locks: [TurnGuard<'a>; 2],
 }
 
 impl<D: Disk> Drop for RewriteGuard<'_, D> {
@@ -64,26 +49,7 @@ impl<D: Disk> Drop for RewriteGuard<'_, D> {
 
 impl RewriteScheduler {
     pub fn new(queue: TaskQueue, due: Rc<DueWork>) -> Self {
-        let (running, finished, urgent_count, urgent_dequeued) = Default::default();
-        Self { queue, due, running, finished, urgent_count, urgent_dequeued }
-    }
-
-    async fn lock_urgently(&self) -> MutexGuard<'_, ()> {
-        self.urgent_count.set(self.urgent_count.get() + 1);
-        let _queued = UrgentWaitGuard(self);
-        self.running.lock().await
-    }
-
-    /// The mutex is not fair: by itself it lets the compaction loop work off its whole backlog first.
-    async fn lock_after_urgent(&self) -> MutexGuard<'_, ()> {
-        loop {
-            let running = self.running.lock().await;
-            if self.urgent_count.get() == 0 {
-                return running;
-            }
-            drop(running);
-            self.urgent_dequeued.next().await;
-        }
+        Self { queue, due, running: TurnLock::default(), finished: ShardSignal::default() }
     }
 }
 
@@ -126,26 +92,13 @@ impl<D: Disk> Inner<D> {
     }
 
     /// Waits for the right to rewrite the chunk. The chunk may be removed meanwhile, and a copy may have its directory.
+    /// This shard's own loop must not ask as an ordinary waiter, or its urgent work would queue behind all others.
     pub async fn lock_for_rewrite<'a>(
         &'a self,
         chunk: &'a Rc<ShardChunk<D>>,
+        urgency: Urgency,
     ) -> Result<RewriteGuard<'a, D>, EngineError> {
-        self.lock_chunk(self.rewrites.lock_after_urgent().await, chunk).await
-    }
-
-    /// The same for a rewrite that statements wait for. It passes those that are queued.
-    pub async fn lock_for_urgent_rewrite<'a>(
-        &'a self,
-        chunk: &'a Rc<ShardChunk<D>>,
-    ) -> Result<RewriteGuard<'a, D>, EngineError> {
-        self.lock_chunk(self.rewrites.lock_urgently().await, chunk).await
-    }
-
-    async fn lock_chunk<'a>(
-        &'a self,
-        running: MutexGuard<'a, ()>,
-        chunk: &'a Rc<ShardChunk<D>>,
-    ) -> Result<RewriteGuard<'a, D>, EngineError> {
+        let running = self.rewrites.running.lock_with(urgency).await;
         let locks = [running, chunk.rewriting.lock().await];
         if chunk.is_leaving() {
             return Err(EngineError::Interrupted("the chunk is removed"));
@@ -243,7 +196,10 @@ impl<D: Disk> Inner<D> {
 
     /// Runs the chunk's next compaction; false when none is due any more.
     async fn compact_chunk(self: &Rc<Self>, chunk: &Rc<ShardChunk<D>>) -> Result<bool, EngineError> {
-        let _rewrite_lock = self.lock_for_rewrite(chunk).await?;
+        // Flushes wait while too many segments overlap, and writes wait for flushes.
+        let urgency = if self.is_compaction_behind(chunk) { Urgency::Urgent } else { Urgency::Alternating };
+        let _rewrite_lock = self.lock_for_rewrite(chunk, urgency).await?;
+
         let started = executor::now();
         let rewrite = {
             let state = chunk.state.borrow();

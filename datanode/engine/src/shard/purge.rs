@@ -17,7 +17,7 @@ use super::rewrite::{CompressionChange, RowEdit, SegmentRewrite};
 use super::{Inner, Shard};
 use crate::disk::Disk;
 use crate::error::EngineError;
-use crate::pace::executor;
+use crate::pace::{Urgency, executor};
 use crate::tombstone::RowTombstone;
 use crate::tombstone_list::{ListedTombstone, LsnSpan};
 
@@ -78,10 +78,12 @@ impl<D: Disk> Inner<D> {
     /// Raises the GC horizon, rewrites the segments without the deleted rows, and then forgets the tombstones. Each
     /// step leaves a state that readers, a crash and a copy may meet (R31).
     async fn purge_chunk(self: &Rc<Self>, chunk: &Rc<ShardChunk<D>>, which: &PurgeScope) -> Result<(), EngineError> {
-        let _rewrite_lock = match which {
-            PurgeScope::All => self.lock_for_urgent_rewrite(chunk).await?,
-            PurgeScope::Marked(_) => self.lock_for_rewrite(chunk).await?,
+        let urgency = match which {
+            PurgeScope::All => Urgency::Urgent,
+            PurgeScope::Marked(_) => Urgency::Alternating,
         };
+        let _rewrite_lock = self.lock_for_rewrite(chunk, urgency).await?;
+
         // Chosen before the flush, so that all rows that they hit are in segments that the manifest knows as committed.
         let is_due = |(lsn, _): &ListedTombstone| match which {
             PurgeScope::All => true,

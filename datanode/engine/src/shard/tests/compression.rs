@@ -194,6 +194,35 @@ fn removal_before_a_queued_rewrite_is_no_damage() {
 }
 
 #[test]
+fn a_compression_does_not_wait_for_a_whole_backlog_of_rewrites() {
+    const REWRITE: Duration = Duration::from_secs(1);
+
+    crate::pace::executor::simulate(2, async {
+        let (_, shard) = open_simulated(2).await;
+        shard.write(write(1, 0..10)).await.unwrap();
+        shard.flush().await.unwrap();
+
+        let rewrites_done = std::cell::Cell::new(0);
+        let backlog = async {
+            let other = shard.inner().chunk(OTHER).unwrap();
+            for _ in 0..100 {
+                let _rewrite_lock =
+                    shard.inner().lock_for_rewrite(&other, crate::pace::Urgency::Alternating).await.unwrap();
+                crate::pace::executor::sleep(REWRITE).await;
+                rewrites_done.update(|done| done + 1);
+            }
+        };
+        let compression = async {
+            shard.compress(CHUNK, EPOCH, CompressionOrder::default()).await.unwrap();
+            rewrites_done.get()
+        };
+
+        let ((), rewrites_before) = futures::join!(backlog, compression);
+        assert_eq!(rewrites_before, 2);
+    });
+}
+
+#[test]
 fn a_short_time_reads_one_band_of_a_large_chunk() {
     let read = |bands| {
         run(async move {

@@ -72,7 +72,8 @@ fn an_awaited_purge_passes_the_backlog_of_rewrites() {
         let (other, done) = (shard.inner().chunk(OTHER).unwrap(), std::cell::Cell::new(0));
         let backlog = || async {
             for _ in 0..5 {
-                let _rewrite_lock = shard.inner().lock_for_rewrite(&other).await.unwrap();
+                let _rewrite_lock =
+                    shard.inner().lock_for_rewrite(&other, crate::pace::Urgency::Ordinary).await.unwrap();
                 sleep(Duration::from_secs(1)).await;
                 done.set(done.get() + 1);
             }
