@@ -28,6 +28,7 @@ pub mod scan;
 pub mod seal;
 pub mod split;
 pub mod chunk_limit;
+pub mod first_rows;
 mod key_choice;
 pub mod period_loads;
 mod wait_for_graph;

@@ -60,6 +60,7 @@ use meridian_proto::{
 pub use pending_ddl::PendingDdlGuard;
 pub use placed_rows::TableRows;
 pub use single::SingleChange;
+pub(crate) use spreading::undivided_period;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use tokio::task::JoinSet;
 use tokio::time::Instant;

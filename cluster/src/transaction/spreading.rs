@@ -145,7 +145,7 @@ fn has_dividing_key(table: &Table) -> bool {
 }
 
 /// The period of a batch's last row, if all its rows go to one chunk and a hidden key may change that.
-pub(super) fn undivided_period(table: &Table, batch: &RecordBatch, view: &CatalogView) -> Option<TimeRange> {
+pub(crate) fn undivided_period(table: &Table, batch: &RecordBatch, view: &CatalogView) -> Option<TimeRange> {
     let hypertable = table.hypertable().filter(|hypertable| hypertable.space.is_empty())?;
     // The tables of aggregates and of open transactions are left alone.
     let is_named = table.namespace != INTERNAL && pending_ddl_of(&view.table(table.id)?.namespace).is_none();

@@ -93,6 +93,27 @@ async fn a_bulk_load_spreads_from_its_first_row_and_no_view_of_timescaledb_shows
 }
 
 #[tokio::test]
+async fn a_bulk_load_spreads_although_its_query_returns_small_batches() {
+    let cluster = ServerCluster::start(1, 2);
+    let sql = cluster.connect().await;
+    create(&sql, "t").await;
+    sql.run(&format!("INSERT INTO t {} ORDER BY s, d", rows(0, 199))).await;
+    assert_eq!(sql.rows(WEEKS).await, ["16"]);
+
+    for (table, order) in [("unsorted", ""), ("by_time", "ORDER BY time"), ("by_device", "ORDER BY device, time")] {
+        create(&sql, table).await;
+        sql.run(&format!("INSERT INTO {table} SELECT * FROM t {order}")).await;
+        assert_eq!(sql.one(&format!("SELECT count(*) FROM show_chunks('{table}')")).await, "16", "{table}");
+        assert_eq!(digest(&sql, table).await, digest(&sql, "t").await, "{table}");
+    }
+
+    // The last rows are written although they are too few for a verdict.
+    create(&sql, "few").await;
+    assert_eq!(sql.rows("INSERT INTO few SELECT * FROM t WHERE device = 1 RETURNING v").await.len(), 200);
+    assert_eq!(sql.one("SELECT count(*) FROM few").await, "200");
+}
+
+#[tokio::test]
 async fn a_sparse_backfill_after_ddl_of_its_transaction_gets_one_chunk_for_each_period() {
     let cluster = ServerCluster::start(1, 2);
     let sql = cluster.connect().await;

@@ -12,7 +12,6 @@ use arrow::array::RecordBatch;
 use arrow::compute::concat_batches;
 use futures::TryStreamExt;
 use futures::future::BoxFuture;
-use meridian_cluster::chunk_limit::SparseRowBuffer;
 use meridian_planner_base::command_tag::RowCommand;
 use meridian_planner_base::error::SqlError;
 use meridian_planner_base::outcome::StatementOutcome;
@@ -23,6 +22,7 @@ use meridian_proto::object::TriggerEvent;
 
 use super::executor::WriteExecutor;
 use super::returning::with_update_field;
+use super::table_writer::WaitingRows;
 use super::write_context::WriteContext;
 use crate::parts::insert_buffer::{InsertBuffer, InsertOrigin};
 use crate::parts::policies::PolicyChecks;
@@ -236,15 +236,15 @@ impl WriteExecutor<'_> {
             return Box::pin(self.insert_portions(writer, maker, rows)).await;
         }
 
-        let mut sparse = SparseRowBuffer::default();
+        let mut waiting = WaitingRows::default();
         while let Some(batch) = rows.try_next().await? {
             let whole = maker.complete(batch.columns(), batch.num_rows())?;
-            self.write_unless_sparse(writer, &mut sparse, whole).await?;
+            self.write_query_rows(writer, &mut waiting, whole).await?;
             if insert.returning.is_none() {
                 self.take_written(writer, insert, context).await?;
             }
         }
-        self.flush_sparse(writer, &mut sparse).await
+        self.flush_waiting(writer, waiting).await
     }
 
     /// Inserts the rows of the query that defines a table. Returns their number. The checks use `catalog`, since that

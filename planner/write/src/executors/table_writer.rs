@@ -13,6 +13,7 @@ use std::sync::Arc;
 use arrow::array::RecordBatch;
 use arrow::compute::concat_batches;
 use meridian_cluster::chunk_limit::SparseRowBuffer;
+use meridian_cluster::first_rows::FirstRows;
 use meridian_cluster::{TableRows, Transaction};
 use meridian_planner_base::error::SqlError;
 use meridian_proto::Rejection;
@@ -27,6 +28,13 @@ use crate::plan::{ForeignKeyCheck, KeyCheck};
 
 /// Most referenced keys that are remembered as existing, 16 bytes each.
 const REFERENCED_MAX: usize = 1 << 20;
+
+/// Rows of a query that wait for further ones, before chunks are created for them.
+#[derive(Default)]
+pub(super) struct WaitingRows {
+    first: FirstRows,
+    sparse: SparseRowBuffer,
+}
 
 impl WriteExecutor<'_> {
     /// Takes a batch of whole rows, and sends the batch before it.
@@ -88,6 +96,29 @@ impl WriteExecutor<'_> {
             Box::pin(self.write_batch(writer, rows)).await?;
         }
         Ok(())
+    }
+
+    /// Like [`Self::write_unless_sparse`], for a batch of a query. [`Self::flush_waiting`] must follow the last one.
+    pub(super) async fn write_query_rows(
+        &mut self,
+        writer: &mut TableWriter,
+        waiting: &mut WaitingRows,
+        rows: RecordBatch,
+    ) -> Result<(), SqlError> {
+        let due = waiting.first.push(&writer.table, &self.host.node().cluster().catalog.current(), rows)?;
+        let Some(rows) = due else { return Ok(()) };
+        self.write_unless_sparse(writer, &mut waiting.sparse, rows).await
+    }
+
+    pub(super) async fn flush_waiting(
+        &mut self,
+        writer: &mut TableWriter,
+        mut waiting: WaitingRows,
+    ) -> Result<(), SqlError> {
+        if let Some(rows) = waiting.first.take()? {
+            Box::pin(self.write_unless_sparse(writer, &mut waiting.sparse, rows)).await?;
+        }
+        self.flush_sparse(writer, &mut waiting.sparse).await
     }
 
     /// Waits until all rows are durable, and commits them unless a transaction is open. Returns the number of rows.

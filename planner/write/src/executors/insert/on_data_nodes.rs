@@ -5,7 +5,6 @@ use std::sync::Arc;
 use datafusion::physical_plan::ExecutionPlan;
 use futures::StreamExt;
 use futures::future::BoxFuture;
-use meridian_cluster::chunk_limit::SparseRowBuffer;
 use meridian_planner_base::error::SqlError;
 use meridian_planner_base::outcome::RowStream;
 use meridian_planner_binder::statement::BoundInsert;
@@ -13,6 +12,7 @@ use meridian_planner_physical::joins::{StagedExec, prepare_with_sink};
 use meridian_planner_physical::shuffle::{next_portions, reads_many_rows};
 
 use crate::executors::executor::WriteExecutor;
+use crate::executors::table_writer::WaitingRows;
 use crate::executors::write_context::WriteContext;
 use crate::parts::policies::PolicyChecks;
 use crate::parts::rows::RowMaker;
@@ -79,7 +79,7 @@ impl WriteExecutor<'_> {
         rows: RowStream,
     ) -> Result<(), SqlError> {
         let mut rows = rows.fuse();
-        let mut sparse = SparseRowBuffer::default();
+        let mut waiting = WaitingRows::default();
         self.renew_command(&mut writer.snapshot);
 
         loop {
@@ -94,9 +94,9 @@ impl WriteExecutor<'_> {
             }
             if given.num_rows() > 0 {
                 let whole = maker.complete(given.columns(), given.num_rows())?;
-                self.write_unless_sparse(writer, &mut sparse, whole).await?;
+                self.write_query_rows(writer, &mut waiting, whole).await?;
             }
         }
-        self.flush_sparse(writer, &mut sparse).await
+        self.flush_waiting(writer, waiting).await
     }
 }
