@@ -76,6 +76,29 @@ async fn an_as_of_join_of_a_short_time_reads_little_of_unsorted_chunks() {
     assert!((1..ROW_COUNT / 10).contains(&add_up(&plan, "rows scanned")), "{plan}");
 }
 
+#[tokio::test]
+async fn keys_of_a_wider_type_read_only_their_rows() {
+    let node = ServerNode::start_with(&["--shards=1"]);
+    let sql = node.connect().await;
+    sql.run("CREATE TABLE big (id int PRIMARY KEY, v int); CREATE TABLE staged (id bigint, v int)").await;
+    sql.run("INSERT INTO big SELECT g, 0 FROM generate_series(1, 50000) g").await;
+    // The third key would be the first if it lost its upper bits.
+    sql.run("INSERT INTO staged VALUES (5, 1), (40000, 2), (4294967301, 4), (NULL, 8); ANALYZE").await;
+
+    for (statement, count_and_sum) in [
+        ("SELECT * FROM big b JOIN staged s ON b.id = s.id", "50000|0"),
+        ("UPDATE big b SET v = b.v + s.v FROM staged s WHERE b.id = s.id", "50000|3"),
+        ("UPDATE big b SET v = v + 1 WHERE id IN (SELECT id FROM staged)", "50000|5"),
+        ("MERGE INTO big b USING staged s ON b.id = s.id WHEN MATCHED THEN UPDATE SET v = b.v + s.v", "50000|8"),
+        ("DELETE FROM big b USING staged s WHERE b.id = s.id", "49998|0"),
+    ] {
+        let plan = analyze(&sql, statement).await;
+        assert!((1..5000).contains(&add_up(&plan, "rows scanned")), "{plan}");
+        assert_eq!(sql.one("SELECT count(*), sum(v) FROM big").await, count_and_sum, "{statement}");
+    }
+    assert_eq!(sql.one("SELECT count(*) FROM big b LEFT JOIN staged s ON b.id = s.id + 1").await, "49998");
+}
+
 async fn analyze(sql: &SqlClient, query: &str) -> String {
     sql.rows(&format!("EXPLAIN (ANALYZE, BUFFERS) {query}")).await.join("\n")
 }

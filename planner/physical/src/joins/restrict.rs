@@ -44,6 +44,7 @@ pub(super) enum ColumnRestriction {
 }
 
 pub(super) struct JoinKeySet {
+    values: ArrayRef,
     ends: [ScalarValue; 2],
     listed: Option<Vec<ScalarValue>>,
     count: usize,
@@ -168,6 +169,14 @@ fn restrict(plan: &ExecPlanRef, position: usize, values: &ColumnRestriction, is_
     if let Some(scan) = plan.downcast_ref::<RemoteScanExec>() {
         return restricted_scan(plan, scan, position, values, is_tested);
     }
+    // A join of an `int` with a `bigint` gets its key from a projection.
+    if let Some(projection) = plan.downcast_ref::<ProjectionExec>()
+        && let ColumnRestriction::Keys(keys) = values
+        && projection.expr()[position].expr.is::<CastExpr>()
+    {
+        return over(plan, vec![to_keys(projection.input(), &projection.expr()[position].expr, &keys.values)?]);
+    }
+
     let is_tested = is_tested && (plan.is::<FilterExec>() || plan.is::<ProjectionExec>());
     let sources = sources_of(plan, position);
     let restricted = |(at, input): (usize, &ExecPlanRef)| match sources.get(at).copied().flatten() {
@@ -281,7 +290,8 @@ impl JoinKeySet {
         listed.dedup();
         let (ends, filter) = ([end_of(values, false)?, end_of(values, true)?], KeyFilter::try_new(values)?);
         let count = if is_short { listed.len() } else { filter.keys().max(2) };
-        Ok(Self { ends, listed: (is_short && count <= LISTED_MAX).then_some(listed), count, filter })
+        let listed = (is_short && count <= LISTED_MAX).then_some(listed);
+        Ok(Self { values: Arc::clone(values), ends, listed, count, filter })
     }
 }
 

@@ -269,6 +269,10 @@ fn over_leaf(key: &Expression, input: &Plan) -> Option<Expression> {
     let mut position = key.downcast_ref::<Column>()?.index();
     let mut plan = input;
     while let Some(below) = plan.children().first().copied() {
+        if let Some(projection) = plan.downcast_ref::<ProjectionExec>() {
+            return over_leaf(&projection.expr()[position].expr, below);
+        }
+
         position = if plan.is::<BroadcastJoinExec>() { position } else { source_of(plan, position)? };
         if position >= below.schema().fields().len() {
             return None;
