@@ -175,8 +175,13 @@ impl RelationProvider for GenericCatalog {
         self.catalog.target(name)
     }
 
-    fn target_rows(&self, name: &QualifiedName, _table: &Arc<Table>) -> Option<Arc<dyn TableProvider>> {
-        self.find_table(name)
+    fn target_rows(&self, name: &QualifiedName, table: &Arc<Table>) -> Option<Arc<dyn TableProvider>> {
+        if self.catalog.resolve(name).is_some() {
+            return self.find_table(name);
+        }
+
+        // The name is that of a view, whose lookups the binder has made.
+        self.find_table(&qualified(Some(&table.namespace), &table.name))
     }
 
     fn facts(&self, name: &QualifiedName) -> RelationMetadata {

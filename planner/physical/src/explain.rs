@@ -23,7 +23,7 @@ use meridian_fragment::ChunkScanExec;
 use meridian_proto::catalog::Table;
 use serde_json::json;
 
-pub use self::formats::ExplainDocument;
+pub use self::formats::{CacheUse, ExplainDocument};
 pub use self::node::ExplainNode;
 use self::node::{ColumnLabel, CostEstimate, identifier};
 use self::sql::ExprPrinter;

@@ -36,15 +36,13 @@ use crate::dml::write_statement::origin_of;
 use crate::query::PlannedQuery;
 use crate::results::{column, text_result};
 use crate::session::Session;
-use crate::state::observed_plans::{CacheRefusal, ExplainedPart, ExplainedWrite, ObservedPlans, SharedPlan};
+use crate::state::observed_plans::{CacheReport, ExplainedPart, ExplainedWrite, ObservedPlans, SharedPlan};
 use crate::stream::{collect, ready_within};
 
 /// The plans of a statement, and its metrics if it has run.
 struct ExplainedStatement {
     part: ExplainedPart,
-    /// Whether the plan came from the plan cache.
-    was_cached: bool,
-    cache_refusal: CacheRefusal,
+    cache_report: Arc<CacheReport>,
     /// `None` for VALUES that were inserted, which have no plan.
     planning: Option<Duration>,
     execution: Option<Duration>,
@@ -101,17 +99,19 @@ impl Session {
         cancel: &CancellationToken,
     ) -> Result<ExplainedStatement, SqlError> {
         let started = Instant::now();
-        let cache_refusal = CacheRefusal::default();
+        let cache_report = Arc::new(CacheReport::default());
         self.observed_plans.is_explained = true;
-        self.observed_plans.cache_refusal = Some(Arc::clone(&cache_refusal));
+        self.observed_plans.cache_report = Some(Arc::clone(&cache_report));
         let planned = self.plan_or_reuse(query, parameters, cancel).await;
         self.observed_plans.is_explained = false;
-        self.observed_plans.cache_refusal = None;
+        self.observed_plans.cache_report = None;
         let PlannedQuery { mut plan, was_cached, locks_rows, .. } = planned?;
         if locks_rows {
             let statement = WriteStatement::of_query(&*query.tree()?);
             return Box::pin(self.explain_write(options, WriteSyntax::Other(&statement), parameters, cancel)).await;
         }
+
+        cache_report.note_lookup(was_cached);
         let (planning, mut execution) = (started.elapsed(), None);
         if options.analyze {
             plan = measured(&plan)?;
@@ -120,7 +120,7 @@ impl Session {
             execution = Some(started.elapsed() - planning);
         }
         let part = ExplainedPart::Query(plan);
-        Ok(ExplainedStatement { part, was_cached, cache_refusal, planning: Some(planning), execution })
+        Ok(ExplainedStatement { part, cache_report, planning: Some(planning), execution })
     }
 
     async fn explain_write(
@@ -131,11 +131,11 @@ impl Session {
         cancel: &CancellationToken,
     ) -> Result<ExplainedStatement, SqlError> {
         let started = Instant::now();
-        let cache_refusal = CacheRefusal::default();
+        let cache_report = Arc::new(CacheReport::default());
         self.observed_plans = ObservedPlans {
             plans: options.analyze.then(Vec::new),
             is_explained: true,
-            cache_refusal: Some(Arc::clone(&cache_refusal)),
+            cache_report: Some(Arc::clone(&cache_report)),
             ..ObservedPlans::default()
         };
         let result = match options.analyze {
@@ -145,12 +145,12 @@ impl Session {
         let ObservedPlans { first_started, operations, .. } = std::mem::take(&mut self.observed_plans);
         result?;
         let mut operations = operations.into_iter();
-        let (main, was_cached) = operations.next().ok_or_else(not_explained)?;
-        let part = ExplainedPart::Steps(Box::new(main), operations.map(|(part, _)| part).collect());
+        let main = operations.next().ok_or_else(not_explained)?;
+        let part = ExplainedPart::Steps(Box::new(main), operations.collect());
         let planning =
             if options.analyze { first_started.map(|first| first - started) } else { Some(started.elapsed()) };
         let execution = options.analyze.then(|| started.elapsed() - planning.unwrap_or_default());
-        Ok(ExplainedStatement { part, was_cached, cache_refusal, planning, execution })
+        Ok(ExplainedStatement { part, cache_report, planning, execution })
     }
 
     async fn plan_without_running(
@@ -199,40 +199,39 @@ impl Session {
             other => (0, other),
         };
         let first = self.observed_plans.plans.replace(Vec::new()).into_iter().flatten().next();
-        let (was_kept, mut part) = match (operation, self.observed_plans.change.take()) {
+        let mut part = match (operation, self.observed_plans.change.take()) {
             (BoundOperation::Change(change), Some(mut plan)) => {
                 plan.rows = first.unwrap_or(plan.rows);
-                (plan.was_cached, ExplainedPart::Write(ExplainedWrite::of_change(change, plan)))
+                ExplainedPart::Write(ExplainedWrite::of_change(change, plan))
             }
-            _ => (false, ExplainedPart::of_operation(operation, first, self.observed_plans.write.take())?),
+            _ => ExplainedPart::of_operation(operation, first, self.observed_plans.write.take())?,
         };
         if let ExplainedPart::Write(write) = &mut part {
             let started = self.observed_plans.first_started.map_or(started, |first| first.max(started));
             write.actual = Some(OperatorActuals::within(count, started.elapsed()));
         }
-        self.observed_plans.operations.push((part, was_kept));
+        self.observed_plans.operations.push(part);
         Ok(outcome)
     }
 
-    /// Plans an operation without running it. Also returns whether the plan was cached.
+    /// Plans an operation without running it.
     async fn plan_operation(
         &mut self,
         operation: &BoundOperation,
         origin: Option<&InsertOrigin>,
         context: &WriteContext<'_>,
-    ) -> Result<(ExplainedPart, bool), SqlError> {
+    ) -> Result<ExplainedPart, SqlError> {
         let state = self.write_executor().expect_state(operation, context);
         let mut write = None;
         let rows = match operation {
             BoundOperation::Change(change) => {
                 let plan = self.write_executor().explain_change(change, context, &state).await?;
-                let was_kept = plan.was_cached;
-                return Ok((ExplainedPart::Write(ExplainedWrite::of_change(change, plan)), was_kept));
+                return Ok(ExplainedPart::Write(ExplainedWrite::of_change(change, plan)));
             }
             BoundOperation::Query(rows) => Some(rows),
             BoundOperation::Lock(lock) => {
                 let plan = self.write_executor().explain_lock(lock, context).await?;
-                return Ok((ExplainedPart::of_operation(operation, Some(plan), None)?, false));
+                return ExplainedPart::of_operation(operation, Some(plan), None);
             }
             BoundOperation::Insert(insert) => {
                 if let Some(conflict) = &insert.conflict {
@@ -256,7 +255,7 @@ impl Session {
                 self.write_executor().plan_with_sink(&source, insert, write, fires_triggers, context).await?;
             plan = with_sink.or(plan);
         }
-        Ok((ExplainedPart::of_operation(operation, plan, write)?, false))
+        ExplainedPart::of_operation(operation, plan, write)
     }
 
     /// Whether the role may read all scanned tables. It may change a table without that.
@@ -272,7 +271,7 @@ impl Session {
         explained: ExplainedStatement,
         hides_constants: bool,
     ) -> ExplainDocument {
-        let ExplainedStatement { part, was_cached, cache_refusal, planning, execution } = explained;
+        let ExplainedStatement { part, cache_report, planning, execution } = explained;
         // Counts and the keys of joins would tell about the rows that policies hide.
         let catalog = self.current_catalog();
         let hides_rows =
@@ -299,8 +298,8 @@ impl Session {
             has_outputs: options.verbose,
             has_times: options.timing,
             settings: changed.map(|setting| (setting.name.to_owned(), setting.value)).collect(),
-            was_cached,
-            cache_refusal: cache_refusal.get().cloned(),
+            cache_use: cache_report.sum_up(),
+            cache_refusal: cache_report.refusal.get().cloned(),
             bytes_received: (options.analyze && options.summary).then(|| drawing.bytes_received()),
             planning: planning.filter(|_| options.summary),
             execution: execution.filter(|_| options.summary),

@@ -453,8 +453,77 @@ async fn explain_tells_why_a_plan_is_not_cached() {
 
     assert_eq!(reason("SELECT n FROM m WHERE device = 'd1'").await, None);
     assert!(reason("SELECT relname FROM pg_class").await.is_some_and(|reason| reason.contains("pg_class")));
+
+    let merge = "MERGE INTO kinds k USING m ON k.id = m.n WHEN MATCHED THEN DO NOTHING";
+    assert!(reason(merge).await.is_some_and(|reason| reason.contains("MERGE")));
+    assert_eq!(plan_of(&sql, "INSERT INTO devices VALUES ('d4', 'hall')").await, "unused");
+    for cached in [
+        "SELECT id FROM kinds WHERE id = 1 FOR UPDATE",
+        "INSERT INTO devices SELECT device, 'hall' FROM devices WHERE place = 'roof'",
+        "ANALYZE WITH gone AS (DELETE FROM kinds WHERE id = 9 RETURNING id) SELECT count(*) FROM gone",
+    ] {
+        for _ in 0..3 {
+            plan_of(&sql, cached).await;
+        }
+        assert_eq!(plan_of(&sql, cached).await, "hit", "{cached}: {:?}", reason(cached).await);
+    }
+
     sql.run("SET meridian.enable_plan_cache = off").await;
     assert!(reason("SELECT n FROM m").await.is_some_and(|reason| reason.contains("enable_plan_cache")));
+}
+
+#[tokio::test]
+async fn changes_through_views_are_cached_and_follow_their_views() {
+    let node = ServerNode::start();
+    let (cached, planned) = (node.connect().await, session_without_cache(&node).await);
+    cached
+        .run(
+            "CREATE SCHEMA hidden; CREATE ROLE owner; CREATE ROLE writer;
+             CREATE TABLE hidden.t (id int PRIMARY KEY, v int); CREATE TABLE hidden.u (id int PRIMARY KEY, v int);
+             INSERT INTO hidden.t SELECT g, 10 * g FROM generate_series(1, 4) g;
+             INSERT INTO hidden.u SELECT g, 7 * g FROM generate_series(1, 4) g;
+             CREATE VIEW inner_view AS SELECT id, v FROM hidden.t WHERE id <> 2;
+             CREATE VIEW w AS SELECT v AS value, id FROM inner_view WHERE v < 100 WITH CHECK OPTION;
+             GRANT USAGE ON SCHEMA hidden TO owner; GRANT ALL ON hidden.t, hidden.u TO owner;
+             ALTER VIEW inner_view OWNER TO owner; GRANT ALL ON w TO writer",
+        )
+        .await;
+    let admin = node.connect().await;
+    for sql in [&cached, &planned] {
+        sql.run("SET ROLE writer").await;
+    }
+
+    let outcome = async |sql: &SqlClient, statement: &str| {
+        sql.run("BEGIN").await;
+        let outcome = (answer(sql, statement).await, answer(sql, "SELECT * FROM w ORDER BY id").await);
+        sql.run("ROLLBACK").await;
+        outcome
+    };
+    let patterns = ["UPDATE w SET value = 3 * value WHERE id = {} RETURNING *", "DELETE FROM w WHERE id = {}"];
+    for (change, is_allowed) in [
+        ("SELECT 1", true),
+        ("CREATE OR REPLACE VIEW inner_view AS SELECT id, v FROM hidden.t WHERE id <> 3", true),
+        ("CREATE OR REPLACE VIEW inner_view AS SELECT id, v FROM hidden.u", true),
+        ("ALTER TABLE hidden.u ENABLE ROW LEVEL SECURITY; CREATE POLICY p ON hidden.u USING (id > 1)", true),
+        ("ALTER POLICY p ON hidden.u USING (id < 4)", true),
+        ("ALTER VIEW inner_view OWNER TO meridian", true),
+        ("ALTER VIEW inner_view SET (security_invoker = on)", false),
+    ] {
+        admin.run(change).await;
+        for pattern in patterns {
+            for id in ["1", "2", "3", "4", "1", "2", "3", "4"] {
+                let statement = pattern.replace("{}", id);
+                let seen = outcome(&cached, &statement).await;
+                assert_eq!(seen, outcome(&planned, &statement).await, "{change}: {statement}");
+                assert!(is_allowed || seen.0.is_err(), "{change}: {statement}");
+            }
+            if is_allowed {
+                let statement = pattern.replace("{}", "1");
+                let plan = cached.rows(&format!("EXPLAIN {statement}")).await;
+                assert_eq!(plan_of(&cached, &statement).await, "hit", "{change}: {plan:#?}");
+            }
+        }
+    }
 }
 
 #[tokio::test]

@@ -17,13 +17,32 @@ pub struct ExplainDocument {
     pub has_times: bool,
     /// Parameters that differ from their defaults, with their values.
     pub settings: Vec<(String, String)>,
-    /// Whether the plan came from the plan cache.
-    pub was_cached: bool,
+    pub cache_use: CacheUse,
     /// The reason for which the plan cannot be cached.
     pub cache_refusal: Option<String>,
     pub bytes_received: Option<u64>,
     pub planning: Option<Duration>,
     pub execution: Option<Duration>,
+}
+
+/// Whether the plans of a statement came from the plan cache.
+#[derive(Clone, Copy, Default)]
+pub enum CacheUse {
+    Hit,
+    Miss,
+    /// No plan was looked for.
+    #[default]
+    Unused,
+}
+
+impl CacheUse {
+    fn name(self) -> &'static str {
+        match self {
+            Self::Hit => "hit",
+            Self::Miss => "miss",
+            Self::Unused => "unused",
+        }
+    }
 }
 
 impl ExplainDocument {
@@ -35,7 +54,7 @@ impl ExplainDocument {
             let settings: Vec<_> = self.settings.iter().map(|(name, value)| format!("{name} = '{value}'")).collect();
             lines.push(format!("Settings: {}", settings.join(", ")));
         }
-        lines.push(format!("Plan Cache: {}", self.hit_or_miss()));
+        lines.push(format!("Plan Cache: {}", self.cache_use.name()));
         lines.extend(self.cache_refusal.iter().map(|reason| format!("Not Cached: {reason}")));
         lines.extend(self.bytes_received.map(|bytes| format!("Bytes Received: {bytes}")));
         lines.extend(self.times().map(|(name, time)| format!("{name}: {:.3} ms", milliseconds(time, 1))));
@@ -56,10 +75,6 @@ impl ExplainDocument {
         let mut lines = vec!["<explain xmlns=\"http://www.postgresql.org/2009/explain\">".to_owned()];
         write_xml("Query", &self.tree(), 2, &mut lines);
         lines.join("\n") + "\n</explain>"
-    }
-
-    fn hit_or_miss(&self) -> &'static str {
-        if self.was_cached { "hit" } else { "miss" }
     }
 
     fn times(&self) -> impl Iterator<Item = (&'static str, Duration)> {
@@ -109,7 +124,7 @@ impl ExplainDocument {
         if !self.settings.is_empty() {
             top.insert("Settings".to_owned(), self.settings.iter().cloned().collect());
         }
-        top.insert("Plan Cache".to_owned(), json!(self.hit_or_miss()));
+        top.insert("Plan Cache".to_owned(), json!(self.cache_use.name()));
         top.extend(self.cache_refusal.iter().map(|reason| ("Not Cached".to_owned(), json!(reason))));
         top.extend(self.bytes_received.map(|bytes| ("Bytes Received".to_owned(), json!(bytes))));
         top.extend(self.times().map(|(name, time)| (name.to_owned(), json!(milliseconds(time, 1)))));

@@ -24,7 +24,7 @@ use crate::plan_cache::PlanRequest;
 use crate::query::cache_keys::{NO_FINGERPRINT, refusal_of};
 use crate::query::cached_plans::{PlannedQuery, note_refusal, plan_cached};
 use crate::session::Session;
-use crate::state::observed_plans::CacheRefusal;
+use crate::state::observed_plans::CacheReport;
 use crate::stream::check;
 
 pub(crate) struct CachedWrite<'a> {
@@ -36,7 +36,7 @@ pub(crate) struct CachedWrite<'a> {
     main_variant: QueryVariant,
     view: Arc<CatalogView>,
     /// `None` unless the statement is under EXPLAIN.
-    refusal: Option<CacheRefusal>,
+    report: Option<Arc<CacheReport>>,
     /// The cache's answer, if it was asked before the statement began.
     early_lookup: Mutex<Option<CacheLookup>>,
 }
@@ -54,7 +54,7 @@ impl<'a> CachedWrite<'a> {
             bound,
             main_variant: QueryVariant::Whole,
             view: Arc::clone(&catalog.view),
-            refusal: session.observed_plans.cache_refusal.clone(),
+            report: session.observed_plans.cache_report.clone(),
             early_lookup: Mutex::default(),
         }
     }
@@ -68,7 +68,7 @@ impl<'a> CachedWrite<'a> {
     }
 
     fn refuse(&self, reason: &str) -> CacheLookup {
-        note_refusal(self.refusal.as_ref(), reason);
+        note_refusal(self.report.as_deref(), reason);
         CacheLookup::Missing
     }
 
@@ -95,7 +95,7 @@ impl<'a> CachedWrite<'a> {
             environment: &environment,
             catalog,
             base: &self.gateway.base,
-            is_explained: self.refusal.is_some(),
+            is_explained: self.report.is_some(),
         };
         match plan_cached(&self.gateway, &request, cancel).await {
             Ok(Some(PlannedQuery { columns, plan, was_cached, .. })) => {
@@ -104,7 +104,7 @@ impl<'a> CachedWrite<'a> {
             Ok(None) => Ok(CacheLookup::Missing),
             Err(error) => {
                 debug!(%error, "the cached plan of a write was not used");
-                note_refusal(self.refusal.as_ref(), &error.message);
+                note_refusal(self.report.as_deref(), &error.message);
                 check(cancel)?;
                 Ok(CacheLookup::Failed(place))
             }
@@ -115,8 +115,17 @@ impl<'a> CachedWrite<'a> {
 impl CachedStatement for CachedWrite<'_> {
     fn place_of(&self, rows: &OutputQuery, variant: QueryVariant) -> Option<QueryPlace> {
         let Some(mut place) = self.bound.place_of(rows) else {
-            if matches!(&self.bound.main, BoundOperation::Change(change) if std::ptr::eq(&change.rows, rows)) {
-                self.refuse("the rows to change are found by a join, a subquery or a cursor");
+            match &self.bound.main {
+                BoundOperation::Change(change) if std::ptr::eq(&change.rows, rows) => {
+                    self.refuse("the rows to change are found by a join, a subquery or a cursor");
+                }
+                BoundOperation::Merge(merge) if std::ptr::eq(&merge.join, rows) => {
+                    self.refuse("the rows of a MERGE are found by a join");
+                }
+                BoundOperation::Lock(lock) if std::ptr::eq(&lock.rows, rows) => {
+                    self.refuse("the place of a row lock depends on the constants");
+                }
+                _ => {}
             }
             return None;
         };
@@ -131,7 +140,13 @@ impl CachedStatement for CachedWrite<'_> {
         context: &'a WriteContext<'a>,
         environment: Arc<StatementEnvironment>,
     ) -> BoxFuture<'a, Result<CacheLookup, SqlError>> {
-        Box::pin(self.look_up(place, context, environment))
+        Box::pin(async move {
+            let lookup = self.look_up(place, context, environment).await?;
+            if let Some(report) = &self.report {
+                report.note_lookup(matches!(lookup, CacheLookup::Found { was_cached: true, .. }));
+            }
+            Ok(lookup)
+        })
     }
 
     fn note_failure(&self, place: QueryPlace) {

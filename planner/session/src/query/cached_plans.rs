@@ -20,7 +20,7 @@ use super::cache_keys::{NO_FINGERPRINT, refusal_of};
 use crate::context::GatewayContext;
 use crate::plan_cache::{CacheAnswer, PlanRequest, PlanTemplate};
 use crate::session::Session;
-use crate::state::observed_plans::CacheRefusal;
+use crate::state::observed_plans::CacheReport;
 use crate::stream::{cancellable, check};
 
 /// A query that is ready to be executed.
@@ -45,13 +45,13 @@ impl Session {
         let gateway = Arc::clone(&self.gateway);
         let mut failed = None;
         match self.make_request(&gateway, query, parameters, catalog, &environment) {
-            Err(reason) => note_refusal(self.observed_plans.cache_refusal.as_ref(), reason),
+            Err(reason) => note_refusal(self.observed_plans.cache_report.as_deref(), reason),
             Ok(request) => match plan_cached(&gateway, &request, cancel).await {
                 Ok(Some(planned)) => return Ok(planned),
                 Ok(None) => {}
                 Err(error) => {
                     debug!(%error, "a plan was not cached");
-                    note_refusal(self.observed_plans.cache_refusal.as_ref(), &error.message);
+                    note_refusal(self.observed_plans.cache_report.as_deref(), &error.message);
                     failed = Some(request);
                 }
             },
@@ -106,9 +106,9 @@ impl Session {
     }
 }
 
-pub(crate) fn note_refusal(refusal: Option<&CacheRefusal>, reason: &str) {
-    if let Some(refusal) = refusal {
-        refusal.get_or_init(|| reason.to_owned());
+pub(crate) fn note_refusal(report: Option<&CacheReport>, reason: &str) {
+    if let Some(report) = report {
+        report.refusal.get_or_init(|| reason.to_owned());
     }
 }
 

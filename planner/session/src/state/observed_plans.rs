@@ -1,10 +1,11 @@
 //! The plans that a statement records for EXPLAIN while it runs.
 
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, OnceLock};
 
 use datafusion::physical_plan::ExecutionPlan;
 use meridian_planner_base::error::SqlError;
-use meridian_planner_physical::explain::OperatorActuals;
+use meridian_planner_physical::explain::{CacheUse, OperatorActuals};
 use meridian_planner_physical::joins::measured;
 use meridian_planner_write::host::{ChangePlan, WriteObserver};
 use meridian_planner_write::plan::WritePlan;
@@ -45,15 +46,38 @@ pub(crate) struct ObservedPlans {
     /// The plan of the running INSERT or MERGE.
     pub write: Option<WritePlan>,
     /// The finished operations, the main one first.
-    pub operations: Vec<(ExplainedPart, bool)>,
+    pub operations: Vec<ExplainedPart>,
     /// Whether the statement is under EXPLAIN, with or without ANALYZE.
     pub is_explained: bool,
     /// `None` unless the statement is under EXPLAIN.
-    pub cache_refusal: Option<CacheRefusal>,
+    pub cache_report: Option<Arc<CacheReport>>,
 }
 
-/// The first reason for which a plan of a statement is not cached.
-pub(crate) type CacheRefusal = Arc<OnceLock<String>>;
+/// The answers of the plan cache for the queries of a statement.
+#[derive(Default)]
+pub(crate) struct CacheReport {
+    has_hit: AtomicBool,
+    has_miss: AtomicBool,
+    /// The first reason for which a plan is not cached.
+    pub refusal: OnceLock<String>,
+}
+
+impl CacheReport {
+    pub fn note_lookup(&self, is_hit: bool) {
+        let flag = if is_hit { &self.has_hit } else { &self.has_miss };
+        flag.store(true, Ordering::Relaxed);
+    }
+
+    pub fn sum_up(&self) -> CacheUse {
+        if self.has_miss.load(Ordering::Relaxed) || self.refusal.get().is_some() {
+            CacheUse::Miss
+        } else if self.has_hit.load(Ordering::Relaxed) {
+            CacheUse::Hit
+        } else {
+            CacheUse::Unused
+        }
+    }
+}
 
 impl WriteObserver for ObservedPlans {
     fn is_measured(&self) -> bool {

@@ -73,8 +73,6 @@ struct SearchPlan {
     has_returning: bool,
     /// Whether the query may return only some of several equal rows.
     spares_duplicates: bool,
-    /// Whether the query came from the plan cache.
-    was_cached: bool,
 }
 
 /// The running query of an UPDATE or DELETE.
@@ -284,8 +282,8 @@ impl WriteExecutor<'_> {
         let planning = self.planning_in(context);
         let lookup = self.find_cached_plan(&change.rows, QueryVariant::Whole, context).await?;
         let is_ready = matches!(lookup, CacheLookup::Found { .. });
-        let (query, spares_duplicates, was_cached) = if let CacheLookup::Found { plan, was_cached, .. } = lookup {
-            (plan, false, was_cached)
+        let (query, spares_duplicates) = if let CacheLookup::Found { plan, .. } = lookup {
+            (plan, false)
         } else {
             let numbered = if is_numbered { Some(change.numbered_rows()) } else { None };
             let plan =
@@ -295,7 +293,7 @@ impl WriteExecutor<'_> {
             let node = self.host.node();
             let query = node.plan_uncut(node.base_state(), &plan, context.cancel).await?;
             context.note_planned_without(&lookup);
-            (query, spares_duplicates, false)
+            (query, spares_duplicates)
         };
 
         let width = table.schema.columns.len();
@@ -329,25 +327,18 @@ impl WriteExecutor<'_> {
             written,
             has_returning,
             spares_duplicates,
-            was_cached,
         })
     }
 
     /// The plan for EXPLAIN. A query that runs at the gateway gets its last form here.
     fn show_plan(&self, planned: &mut PlannedChange, cancel: &CancellationToken) -> Result<ChangePlan, SqlError> {
         let write = planned.plan;
-        let was_cached = planned.search.was_cached;
         if let Some(pushed) = &planned.pushed {
-            return Ok(ChangePlan {
-                rows: Arc::clone(&pushed.scan) as _,
-                sides: pushed.sides.clone(),
-                write,
-                was_cached,
-            });
+            return Ok(ChangePlan { rows: Arc::clone(&pushed.scan) as _, sides: pushed.sides.clone(), write });
         }
 
         self.make_ready(&mut planned.search, cancel)?;
-        Ok(ChangePlan { rows: Arc::clone(&planned.search.query), sides: Vec::new(), write, was_cached })
+        Ok(ChangePlan { rows: Arc::clone(&planned.search.query), sides: Vec::new(), write })
     }
 
     fn make_ready(&self, search_plan: &mut SearchPlan, cancel: &CancellationToken) -> Result<(), SqlError> {

@@ -162,7 +162,13 @@ impl WriteExecutor<'_> {
         rows: &'a OutputQuery,
         context: &'a WriteContext<'a>,
     ) -> BoxFuture<'a, Result<Arc<dyn ExecutionPlan>, SqlError>> {
-        Box::pin(async move { Ok(self.plan_output(rows, context).await?.plan) })
+        Box::pin(async move {
+            // The plan then shows the CTEs themselves, where a cached one would read their stored rows.
+            if context.stored.is_explained {
+                return Ok(self.plan_output(rows, context).await?.plan);
+            }
+            self.plan_source(rows, context).await
+        })
     }
 
     /// Like [`Self::plan_output`], with a cached plan if there is one.

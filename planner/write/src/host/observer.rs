@@ -36,6 +36,4 @@ pub struct ChangePlan {
     /// The queries whose rows are broadcast.
     pub sides: Vec<Arc<dyn ExecutionPlan>>,
     pub write: WritePlan,
-    /// Whether the plan came from the plan cache.
-    pub was_cached: bool,
 }
