@@ -24,11 +24,20 @@ const BYTES_MAX: usize = 256 << 10;
 
 /// The buffered changes of a gateway's transactions, as far as they are not known to be stored.
 #[derive(Default)]
-pub(super) struct BufferedChanges(Mutex<HashMap<TransactionId, Vec<Arc<BufferedChange>>>>);
+pub(super) struct BufferedChanges(Mutex<HashMap<TransactionId, OwnChanges>>);
+
+#[derive(Default)]
+struct OwnChanges {
+    changes: Vec<Arc<BufferedChange>>,
+    /// All changes so far, the stored ones too.
+    counts: HashMap<ChunkId, usize>,
+}
 
 struct BufferedChange {
     batch: BatchHeader,
     row: ChangedRow,
+    /// Whether an earlier write batch of the transaction in this chunk was no buffered change.
+    follows_other_writes: bool,
     /// `None` once it is sent or withdrawn.
     request: Mutex<Option<wire::WriteRequest>>,
     due: Notify,
@@ -99,13 +108,23 @@ impl BufferedChanges {
         row: ChangedRow,
         request: wire::WriteRequest,
     ) -> SendPermit {
-        let (request, is_stored) = (Mutex::new(Some(request)), watch::Sender::new(None));
-        let batch = Arc::new(BufferedChange { batch, row, request, due: Notify::new(), is_stored });
         let mut all = self.lock();
         let own = all.entry(id).or_default();
-        own.retain(|batch| *batch.is_stored.borrow() != Some(true));
-        own.push(Arc::clone(&batch));
-        SendPermit(batch)
+        let count = own.counts.entry(batch.chunk).or_default();
+        let follows_other_writes = batch.number as usize != *count;
+        *count += 1;
+
+        let change = Arc::new(BufferedChange {
+            batch,
+            row,
+            follows_other_writes,
+            request: Mutex::new(Some(request)),
+            due: Notify::new(),
+            is_stored: watch::Sender::new(None),
+        });
+        own.changes.retain(|earlier| *earlier.is_stored.borrow() != Some(true));
+        own.changes.push(Arc::clone(&change));
+        SendPermit(change)
     }
 
     pub fn is_full(&self, id: TransactionId) -> bool {
@@ -127,8 +146,8 @@ impl BufferedChanges {
             && request.change.is_none()
             && let Some(read) = fragment.point_read()
         {
-            // After an INSERT of its own, an old snapshot may see two rows with one key.
-            let has_other_writes = last.batch.number as usize + 1 != needed.len();
+            // After an INSERT of its own, an old snapshot may see two rows with one key. No buffered change adds a key.
+            let has_other_writes = last.follows_other_writes;
             needed.retain(|late| late.row.may_affect(&read));
             // Any later write of the row would have had this one sent.
             if let [late] = &needed[..]
@@ -181,7 +200,7 @@ impl BufferedChanges {
     pub fn withdraw(&self, id: TransactionId) -> Vec<(BatchHeader, wire::WriteRequest)> {
         let mut withdrawn = Vec::new();
         if let Some(own) = self.lock().get_mut(&id) {
-            own.retain(|late| {
+            own.changes.retain(|late| {
                 let Some(request) = late.request().take() else { return true };
                 withdrawn.push((late.batch, request));
                 late.due.notify_one();
@@ -196,10 +215,10 @@ impl BufferedChanges {
     }
 
     fn of(&self, id: TransactionId) -> Vec<Arc<BufferedChange>> {
-        self.lock().get(&id).cloned().unwrap_or_default()
+        self.lock().get(&id).map(|own| own.changes.clone()).unwrap_or_default()
     }
 
-    fn lock(&self) -> MutexGuard<'_, HashMap<TransactionId, Vec<Arc<BufferedChange>>>> {
+    fn lock(&self) -> MutexGuard<'_, HashMap<TransactionId, OwnChanges>> {
         self.0.lock()
     }
 }
