@@ -40,7 +40,7 @@ const TESTED_SHARE_MAX: f64 = 0.5;
 /// The values of a column that matter. NULL is never among them.
 pub(super) enum ColumnRestriction {
     Compared(Operator, ScalarValue),
-    Keys(JoinKeySet),
+    Keys(Box<JoinKeySet>),
 }
 
 pub(super) struct JoinKeySet {
@@ -72,7 +72,7 @@ pub(super) fn to_keys(plan: &ExecPlanRef, key: &JoinExprRef, values: &ArrayRef) 
             false,
         );
     }
-    restrict(plan, position, &ColumnRestriction::Keys(JoinKeySet::of(&values)?), false)
+    restrict(plan, position, &ColumnRestriction::Keys(Box::new(JoinKeySet::of(&values)?)), false)
 }
 
 /// Narrows a scan without pushed operators to the chunks and bounds in which `key` may be one of `values`. Adds a
@@ -259,7 +259,8 @@ fn restricted_scan(
 impl ColumnRestriction {
     /// Bounds that prune, although no row is tested for them.
     fn ends(&self, schema: &Schema, position: usize) -> Vec<JoinExprRef> {
-        let Self::Keys(JoinKeySet { ends: [min, max], .. }) = self else { return Vec::new() };
+        let Self::Keys(keys) = self else { return Vec::new() };
+        let [min, max] = &keys.ends;
         vec![compared(schema, position, Operator::GtEq, min), compared(schema, position, Operator::LtEq, max)]
     }
 
@@ -267,9 +268,9 @@ impl ColumnRestriction {
     fn test(&self, schema: &Schema, position: usize, distinct: f64) -> Result<Option<JoinExprRef>> {
         Ok(Some(match self {
             Self::Compared(operator, value) => compared(schema, position, *operator, value),
-            Self::Keys(JoinKeySet { count: 1, ends: [key, _], .. }) => compared(schema, position, Operator::Eq, key),
+            Self::Keys(keys) if keys.count == 1 => compared(schema, position, Operator::Eq, &keys.ends[0]),
             Self::Keys(keys) if keys.count as f64 > distinct * TESTED_SHARE_MAX => return Ok(None),
-            Self::Keys(JoinKeySet { listed: Some(listed), .. }) => {
+            Self::Keys(keys) if let Some(listed) = &keys.listed => {
                 in_list(column(schema, position), listed.iter().cloned().map(lit).collect(), &false, schema)?
             }
             Self::Keys(keys) => keys.filter.condition(schema, position),
