@@ -262,14 +262,35 @@ mod tests {
     const ID: TransactionId = TransactionId { producer: ProducerId(1), sequence: Sequence(1) };
 
     fn add(late: &BufferedChanges, chunk: u64) -> SendPermit {
+        add_numbered(late, chunk, 0)
+    }
+
+    fn add_numbered(late: &BufferedChanges, chunk: u64, number: u32) -> SendPermit {
         let nothing = RecordBatch::new_empty(arrow::datatypes::Schema::empty().into());
         let row = ChangedRow { key: 0, unique_keys: Vec::new(), old: nothing.clone(), new: nothing };
         late.add(
             ID,
-            BatchHeader { chunk: ChunkId(chunk), number: 0, record_chunk: None },
+            BatchHeader { chunk: ChunkId(chunk), number, record_chunk: None },
             row,
             wire::WriteRequest::default(),
         )
+    }
+
+    #[test]
+    fn stored_changes_do_not_count_as_other_writes() {
+        let late = BufferedChanges::default();
+        for number in 0..3 {
+            for chunk in [1, 2] {
+                let sending = add_numbered(&late, chunk, number);
+                assert!(!sending.0.follows_other_writes);
+                sending.note_stored();
+            }
+        }
+
+        // Batch 3 was an INSERT.
+        assert!(add_numbered(&late, 1, 4).0.follows_other_writes);
+        assert!(add_numbered(&late, 1, 5).0.follows_other_writes);
+        assert!(!add_numbered(&late, 2, 3).0.follows_other_writes);
     }
 
     #[tokio::test]

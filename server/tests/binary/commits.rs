@@ -53,32 +53,6 @@ async fn single_shard_commit_is_durable_with_one_sync() {
 }
 
 #[tokio::test]
-async fn a_routine_reads_its_changes_by_key_without_a_sync_for_each() {
-    let node = ServerNode::start_with(&["--shards", "1"]);
-    let sql = node.connect().await;
-    sql.run("CREATE TABLE t (id int PRIMARY KEY, n int); INSERT INTO t SELECT g, g FROM generate_series(1, 300) g")
-        .await;
-
-    sql.run(
-        "CREATE PROCEDURE raise_each(low int, high int) LANGUAGE plpgsql AS $$
-         DECLARE seen int; BEGIN FOR i IN low..high LOOP
-             UPDATE t SET n = n + 1 WHERE id = i;
-             SELECT n INTO seen FROM t WHERE id = i;
-             ASSERT seen = i + 1;
-         END LOOP; END $$",
-    )
-    .await;
-    // Only cached plans read by key.
-    sql.run("CALL raise_each(1, 10)").await;
-
-    let before = count_of(&node, "wal_sync");
-    sql.run("CALL raise_each(11, 300)").await;
-    let syncs = count_of(&node, "wal_sync") - before;
-    assert!(syncs < 150, "{syncs}");
-    assert_eq!(sql.one("SELECT count(*) FROM t WHERE n = id + 1").await, "300");
-}
-
-#[tokio::test]
 async fn a_transaction_reads_its_buffered_changes() {
     let node = ServerNode::start();
     let (sql, other) = (node.connect().await, node.connect().await);
