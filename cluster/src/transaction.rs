@@ -88,6 +88,8 @@ const RENEW_EVERY: Duration = Duration::from_secs(2);
 const UNLOCK_AFTER: Duration = Duration::from_secs(3);
 const RETRY_PAUSE_MIN: Duration = Duration::from_millis(10);
 const RETRY_PAUSE_MAX: Duration = Duration::from_millis(500);
+/// Least time for the answer to an attempt, if all earlier ones were rejected.
+const ANSWER_WAIT_MIN: Duration = Duration::from_secs(1);
 /// Limit for a transaction's rows in flight, in KiB. 32 MiB are two decoded COPY batches of a wide table.
 const IN_FLIGHT_KIB: usize = 32 << 10;
 /// Limit for a transaction's write batches in flight. A statement with one batch for each of thousands of chunks would
@@ -680,7 +682,13 @@ impl Inner {
         loop {
             let view = self.cluster.catalog.current();
             let to = route(&view, chunk).map_err(|rejection| SendError { rejection, sent: sent_in.is_some() })?;
-            let error = match self.cluster.at_primary(to.node, chunk, attempt(to, patience.deadline)).await {
+
+            // A last attempt without time for its answer would turn a sure rejection into an unknown outcome.
+            let deadline = match sent_in {
+                None => patience.deadline.max(Instant::now() + ANSWER_WAIT_MIN),
+                Some(_) => patience.deadline,
+            };
+            let error = match self.cluster.at_primary(to.node, chunk, attempt(to, deadline)).await {
                 Ok(response) => return Ok(response),
                 // R25: a primary was deposed with the record in its log. Its successor knows the outcome.
                 Err(SendError { rejection: Rejection::OutcomeUnknown(reason), .. }) if to.is_replicated => {
