@@ -15,7 +15,7 @@ use std::time::{Duration, Instant};
 
 use futures::future::{Either, select};
 
-pub use self::turn_lock::{TurnGuard, TurnLock, Urgency};
+pub use self::turn_lock::{TurnGuard, TurnLock, TurnUrgency};
 pub use self::yield_budget::yield_core;
 
 /// Longest time that long work runs before the executor polls its rings. A finished write of the log may stay unnoticed

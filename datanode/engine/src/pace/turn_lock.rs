@@ -22,7 +22,7 @@ pub struct TurnLock {
 pub struct TurnGuard<'a>(&'a TurnLock);
 
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-pub enum Urgency {
+pub enum TurnUrgency {
     /// Gets most turns while ordinary waiters are there.
     Urgent,
     /// Gets every second turn, however many ordinary waiters there are.
@@ -30,7 +30,7 @@ pub enum Urgency {
     Ordinary,
 }
 
-impl Urgency {
+impl TurnUrgency {
     /// Turns in a row that may go before an ordinary waiter's.
     fn passes_max(self) -> u32 {
         match self {
@@ -43,7 +43,7 @@ impl Urgency {
 
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 struct Ticket {
-    urgency: Urgency,
+    urgency: TurnUrgency,
     number: u64,
 }
 
@@ -55,10 +55,10 @@ struct Place<'a> {
 
 impl TurnLock {
     pub async fn lock(&self) -> TurnGuard<'_> {
-        self.lock_with(Urgency::Ordinary).await
+        self.lock_with(TurnUrgency::Ordinary).await
     }
 
-    pub async fn lock_with(&self, urgency: Urgency) -> TurnGuard<'_> {
+    pub async fn lock_with(&self, urgency: TurnUrgency) -> TurnGuard<'_> {
         if let Some(guard) = self.try_lock() {
             return guard;
         }
@@ -85,7 +85,7 @@ impl TurnLock {
     }
 
     fn first_ordinary(&self) -> Option<Ticket> {
-        let lowest = Ticket { urgency: Urgency::Ordinary, number: 0 };
+        let lowest = Ticket { urgency: TurnUrgency::Ordinary, number: 0 };
         self.waiting.borrow().range(lowest..).next().map(|(ticket, _)| *ticket)
     }
 
@@ -161,7 +161,9 @@ mod tests {
             let held = lock.lock().await;
 
             let mut tasks = Vec::new();
-            for (name, urgency) in [("a", Urgency::Ordinary), ("b", Urgency::Ordinary), ("c", Urgency::Urgent)] {
+            for (name, urgency) in
+                [("a", TurnUrgency::Ordinary), ("b", TurnUrgency::Ordinary), ("c", TurnUrgency::Urgent)]
+            {
                 let lock = Rc::clone(&lock);
                 let order = Rc::clone(&order);
                 tasks.push(spawn(async move {
@@ -180,7 +182,7 @@ mod tests {
     }
 
     /// The order of the turns of a loop, as dots, and of three ordinary waiters that came during its first turn.
-    fn turns_beside_a_loop(urgency: Urgency, jobs: usize) -> String {
+    fn turns_beside_a_loop(urgency: TurnUrgency, jobs: usize) -> String {
         simulate(3, async move {
             let lock = TurnLock::default();
             let order = RefCell::new(String::new());
@@ -195,7 +197,7 @@ mod tests {
                     work('.', urgency).await;
                 }
             };
-            let others = futures::future::join_all(['a', 'b', 'c'].map(|name| work(name, Urgency::Ordinary)));
+            let others = futures::future::join_all(['a', 'b', 'c'].map(|name| work(name, TurnUrgency::Ordinary)));
             futures::join!(backlog, others);
             order.take()
         })
@@ -203,9 +205,9 @@ mod tests {
 
     #[test]
     fn neither_a_loop_nor_the_other_waiters_starve() {
-        assert_eq!(turns_beside_a_loop(Urgency::Ordinary, 3), ".abc..");
-        assert_eq!(turns_beside_a_loop(Urgency::Alternating, 6), "..a.b.c..");
-        assert_eq!(turns_beside_a_loop(Urgency::Urgent, 20), ".........a........b...c");
+        assert_eq!(turns_beside_a_loop(TurnUrgency::Ordinary, 3), ".abc..");
+        assert_eq!(turns_beside_a_loop(TurnUrgency::Alternating, 6), "..a.b.c..");
+        assert_eq!(turns_beside_a_loop(TurnUrgency::Urgent, 20), ".........a........b...c");
     }
 
     #[test]

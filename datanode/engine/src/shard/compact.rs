@@ -15,7 +15,7 @@ use super::rewrite::{CompressionChange, RowEdit, SegmentRewrite};
 use crate::disk::{Disk, DiskFile};
 use crate::error::EngineError;
 use crate::pace::executor::{self, TaskQueue};
-use crate::pace::{ShardSignal, TurnGuard, TurnLock, Urgency, wait_at_most};
+use crate::pace::{ShardSignal, TurnGuard, TurnLock, TurnUrgency, wait_at_most};
 
 /// Pause before a chunk is retried whose rewrite failed: the cause, damage or a full disk, does not pass at once.
 const RETRY_AFTER: Duration = Duration::from_secs(60);
@@ -96,7 +96,7 @@ impl<D: Disk> Inner<D> {
     pub async fn lock_for_rewrite<'a>(
         &'a self,
         chunk: &'a Rc<ShardChunk<D>>,
-        urgency: Urgency,
+        urgency: TurnUrgency,
     ) -> Result<RewriteGuard<'a, D>, EngineError> {
         let running = self.rewrites.running.lock_with(urgency).await;
         let locks = [running, chunk.rewriting.lock().await];
@@ -197,7 +197,7 @@ impl<D: Disk> Inner<D> {
     /// Runs the chunk's next compaction; false when none is due any more.
     async fn compact_chunk(self: &Rc<Self>, chunk: &Rc<ShardChunk<D>>) -> Result<bool, EngineError> {
         // Flushes wait while too many segments overlap, and writes wait for flushes.
-        let urgency = if self.is_compaction_behind(chunk) { Urgency::Urgent } else { Urgency::Alternating };
+        let urgency = if self.is_compaction_behind(chunk) { TurnUrgency::Urgent } else { TurnUrgency::Alternating };
         let _rewrite_lock = self.lock_for_rewrite(chunk, urgency).await?;
 
         let started = executor::now();

@@ -17,7 +17,7 @@ use crate::disk::Disk;
 use crate::error::EngineError;
 use crate::manifest::CompressionV2;
 use crate::order::{OrderColumn, RowOrder};
-use crate::pace::{Urgency, executor};
+use crate::pace::{TurnUrgency, executor};
 
 /// How a compressed chunk is sorted. Columns by their positions in the table's schema.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -95,7 +95,7 @@ impl<D: Disk> Shard<D> {
         }
         let requested_order = Some(order.clone());
         self.request_compression(chunk, epoch, requested_order, async move |inner, chunk, lsn| {
-            inner.compress_chunk(chunk, lsn, order, Urgency::Ordinary).await
+            inner.compress_chunk(chunk, lsn, order, TurnUrgency::Ordinary).await
         })
         .await
     }
@@ -114,7 +114,7 @@ impl<D: Disk> Shard<D> {
             return Ok(DecompressOutcome::NotCompressed);
         }
         self.request_compression(chunk, epoch, None, async |inner, chunk, lsn| {
-            inner.decompress_chunk(chunk, lsn, Urgency::Ordinary).await
+            inner.decompress_chunk(chunk, lsn, TurnUrgency::Ordinary).await
         })
         .await
     }
@@ -155,8 +155,10 @@ impl<D: Disk> Inner<D> {
             let request = chunk.state.borrow().replica.state().compression_request.clone();
             let (Some(request), Some(_compression_lock)) = (request, chunk.compressing.try_lock()) else { continue };
             let followed = match request.order {
-                Some(order) => self.compress_chunk(&chunk, request.lsn, order, Urgency::Alternating).await.map(drop),
-                None => self.decompress_chunk(&chunk, request.lsn, Urgency::Alternating).await.map(drop),
+                Some(order) => {
+                    self.compress_chunk(&chunk, request.lsn, order, TurnUrgency::Alternating).await.map(drop)
+                }
+                None => self.decompress_chunk(&chunk, request.lsn, TurnUrgency::Alternating).await.map(drop),
             };
             self.note_rewrite(&chunk, followed, "could not compress or decompress chunk; will retry");
             return true;
@@ -182,7 +184,7 @@ impl<D: Disk> Inner<D> {
         chunk: &Rc<ShardChunk<D>>,
         request_lsn: Lsn,
         order: RowOrder,
-        urgency: Urgency,
+        urgency: TurnUrgency,
     ) -> Result<CompressOutcome, EngineError> {
         let _rewrite_lock = self.lock_for_rewrite(chunk, urgency).await?;
         // A rewrite works from the manifest, so the manifest must know every decision (R8).
@@ -227,7 +229,7 @@ impl<D: Disk> Inner<D> {
         self: &Rc<Self>,
         chunk: &Rc<ShardChunk<D>>,
         request_lsn: Lsn,
-        urgency: Urgency,
+        urgency: TurnUrgency,
     ) -> Result<DecompressOutcome, EngineError> {
         let _rewrite_lock = self.lock_for_rewrite(chunk, urgency).await?;
         self.flush_chunk(chunk).await?;

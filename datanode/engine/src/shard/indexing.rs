@@ -16,7 +16,7 @@ use crate::disk::Disk;
 use crate::error::EngineError;
 use crate::index::IndexedColumns;
 use crate::order::RowOrder;
-use crate::pace::Urgency;
+use crate::pace::TurnUrgency;
 
 impl<D: Disk> Shard<D> {
     /// Replaces the indexes of these tables. A shard forgets them when it closes.
@@ -79,7 +79,7 @@ impl<D: Disk> Inner<D> {
     }
 
     async fn index_segment(self: &Rc<Self>, chunk: &Rc<ShardChunk<D>>) -> Result<(), EngineError> {
-        let _rewrite_lock = self.lock_for_rewrite(chunk, Urgency::Alternating).await?;
+        let _rewrite_lock = self.lock_for_rewrite(chunk, TurnUrgency::Alternating).await?;
         let Some(segment) = self.unchecked_segment(&chunk.state.borrow()) else { return Ok(()) };
         if segment.filter_bytes.get().is_none() {
             let reader =

@@ -17,7 +17,7 @@ use super::rewrite::{CompressionChange, RowEdit, SegmentRewrite};
 use super::{Inner, Shard};
 use crate::disk::Disk;
 use crate::error::EngineError;
-use crate::pace::{Urgency, executor};
+use crate::pace::{TurnUrgency, executor};
 use crate::tombstone::RowTombstone;
 use crate::tombstone_list::{ListedTombstone, LsnSpan};
 
@@ -79,8 +79,8 @@ impl<D: Disk> Inner<D> {
     /// step leaves a state that readers, a crash and a copy may meet (R31).
     async fn purge_chunk(self: &Rc<Self>, chunk: &Rc<ShardChunk<D>>, which: &PurgeScope) -> Result<(), EngineError> {
         let urgency = match which {
-            PurgeScope::All => Urgency::Urgent,
-            PurgeScope::Marked(_) => Urgency::Alternating,
+            PurgeScope::All => TurnUrgency::Urgent,
+            PurgeScope::Marked(_) => TurnUrgency::Alternating,
         };
         let _rewrite_lock = self.lock_for_rewrite(chunk, urgency).await?;
 

@@ -19,7 +19,7 @@ use crate::disk::{AlignedBuffer, Disk, DiskFile};
 use crate::error::EngineError;
 use crate::layout;
 use crate::manifest::{self, ManifestOwner, ManifestV3, SegmentV2, StateV3};
-use crate::pace::{Urgency, breathe};
+use crate::pace::{TurnUrgency, breathe};
 use crate::record::LocalRecord;
 use crate::replica::planted::{EngineBug, is_planted};
 use crate::segment::{SegmentExpectation, SegmentLabel, SegmentRelabeler};
@@ -185,7 +185,7 @@ impl<D: Disk> Inner<D> {
                 manifest.segments.push(segment.store());
                 continue;
             }
-            let _rewrite_lock = self.lock_for_rewrite(&chunk, Urgency::Ordinary).await?;
+            let _rewrite_lock = self.lock_for_rewrite(&chunk, TurnUrgency::Ordinary).await?;
             let rewrite = SegmentRewrite::of_one(&chunk, segment, RowEdit::LeaveOut(unseen));
             manifest.segments.extend(self.write_fresh(&rewrite).await?);
         }

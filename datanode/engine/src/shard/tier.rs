@@ -28,7 +28,7 @@ use crate::layout;
 use crate::manifest::{CompressionV2, SegmentV2};
 use crate::objects::{SegmentFile, TierBackend, TieredSegment};
 use crate::order::RowOrder;
-use crate::pace::{Urgency, executor};
+use crate::pace::{TurnUrgency, executor};
 use crate::record::TierV1;
 use crate::replica::planted::{EngineBug, is_planted};
 use crate::tombstone::RowTombstone;
@@ -177,7 +177,7 @@ impl<D: Disk> Inner<D> {
         let explain = |error| chunk.explain(self.fail_if_unsynced(error).into());
         // The tier is asked without the shard's rewrite lock, so that an outage blocks no compaction.
         self.find_hits_in_objects(chunk).await.map_err(explain)?;
-        let _rewrite_lock = self.lock_for_rewrite(chunk, Urgency::Ordinary).await?;
+        let _rewrite_lock = self.lock_for_rewrite(chunk, TurnUrgency::Ordinary).await?;
         let begun = chunk.state.borrow().replica.quiet_end(epoch)?;
         self.flush_chunk(chunk).await.map_err(explain)?;
         chunk.state.borrow().replica.check_quiet_since(epoch, begun)?;

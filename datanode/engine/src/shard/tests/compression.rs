@@ -207,7 +207,7 @@ fn a_compression_does_not_wait_for_a_whole_backlog_of_rewrites() {
             let other = shard.inner().chunk(OTHER).unwrap();
             for _ in 0..100 {
                 let _rewrite_lock =
-                    shard.inner().lock_for_rewrite(&other, crate::pace::Urgency::Alternating).await.unwrap();
+                    shard.inner().lock_for_rewrite(&other, crate::pace::TurnUrgency::Alternating).await.unwrap();
                 crate::pace::executor::sleep(REWRITE).await;
                 rewrites_done.update(|done| done + 1);
             }

@@ -73,7 +73,7 @@ fn an_awaited_purge_passes_the_backlog_of_rewrites() {
         let backlog = || async {
             for _ in 0..5 {
                 let _rewrite_lock =
-                    shard.inner().lock_for_rewrite(&other, crate::pace::Urgency::Ordinary).await.unwrap();
+                    shard.inner().lock_for_rewrite(&other, crate::pace::TurnUrgency::Ordinary).await.unwrap();
                 sleep(Duration::from_secs(1)).await;
                 done.set(done.get() + 1);
             }
