@@ -80,7 +80,7 @@ impl BackupRunner {
                     transaction.send_replayed((&target.table, target.chunk), tombstone, rows, stamp).await?;
                 }
             }
-            transaction.wait_durable().await
+            transaction.wait_for_answers().await
         };
         match written.await {
             Ok(()) => Ok(transaction),
@@ -152,7 +152,7 @@ impl BackupRunner {
         let mut transaction = self.transactions.begin_replay();
         let written = async {
             transaction.send_replayed((&target.table, target.chunk), Some(part), no_rows(&target.table), stamp).await?;
-            transaction.wait_durable().await
+            transaction.wait_for_answers().await
         };
         if let Err(rejection) = written.await {
             transaction.abort().await;

@@ -54,7 +54,7 @@ pub enum CommitAction {
 }
 
 impl CommitCoordinator {
-    /// Raises the floor to the snapshot of a statement, or to the timestamp that is taken before the decision.
+    /// Raises the floor to a snapshot that was read, or to the timestamp that is taken before the decision.
     pub fn note_snapshot(&mut self, snapshot: Ts) {
         self.floor = self.floor.max(snapshot);
     }
@@ -103,6 +103,12 @@ impl CommitCoordinator {
     #[must_use]
     pub fn batches_of(&self, chunk: ChunkId) -> u32 {
         self.batches.get(&chunk).copied().unwrap_or(0)
+    }
+
+    /// Number of write batches that were sent to a chunk, and not rejected.
+    #[must_use]
+    pub fn accepted_batches_of(&self, chunk: ChunkId) -> u32 {
+        self.batches_of(chunk) - self.rejected.get(&chunk).copied().unwrap_or(0)
     }
 
     /// Whether a chunk has a write batch that it has not rejected.
@@ -161,8 +167,7 @@ impl CommitCoordinator {
             record_chunk,
             floor: self.floor,
             participants: self.batches.keys().copied().collect(),
-            batches: self.batches.get(&record_chunk).copied().unwrap_or(0)
-                - self.rejected.get(&record_chunk).copied().unwrap_or(0),
+            batches: self.accepted_batches_of(record_chunk),
             releases_locks: false,
         }
     }

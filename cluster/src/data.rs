@@ -94,6 +94,21 @@ impl Cluster {
         })
     }
 
+    pub(super) fn confirm_intent(
+        &self,
+        node: NodeId,
+        request: wire::ConfirmIntentRequest,
+        deadline: Instant,
+    ) -> BoxFuture<'_, Result<wire::ConfirmIntentResponse, SendError>> {
+        Box::pin(async move {
+            if let Some(local) = self.local(node) {
+                return self.in_time_here(node, deadline, local.confirm_intent(request)).await;
+            }
+            let mut client = self.data_node(node).map_err(SendError::unsent)?;
+            self.in_time(node, deadline, client.confirm_intent(request)).await
+        })
+    }
+
     pub(super) fn resolve_many(
         &self,
         node: NodeId,

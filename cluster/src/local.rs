@@ -16,6 +16,11 @@ pub trait LocalDataNode: Send + Sync {
 
     async fn write_many(&self, request: wire::WriteManyRequest) -> wire::WriteManyResponse;
 
+    async fn confirm_intent(
+        &self,
+        request: wire::ConfirmIntentRequest,
+    ) -> Result<wire::ConfirmIntentResponse, Rejection>;
+
     async fn resolve_many(&self, request: wire::ResolveManyRequest) -> wire::ResolveManyResponse;
 
     async fn find_taken_keys(&self, request: wire::FindTakenKeysRequest) -> wire::FindTakenKeysResponse;

@@ -8,6 +8,7 @@ mod incoming;
 mod change;
 mod late_releases;
 mod locks;
+mod early_answers;
 
 mod outcomes;
 mod bundles;
@@ -38,7 +39,8 @@ mod commit_queues;
 mod group_commit;
 mod inserts;
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 
@@ -96,8 +98,27 @@ const IN_FLIGHT_KIB: usize = 32 << 10;
 /// fill the queues of their shards.
 const BATCHES_MAX: usize = 128;
 
-/// The result of a write batch: its chunk, and the chunk's `max_read` or the rejection.
-type IntentResult = (ChunkId, Result<Ts, Rejection>);
+/// The result of a write batch, with its chunk.
+type IntentResult = (ChunkId, Result<IntentAnswer, Rejection>);
+
+#[derive(Clone, Copy)]
+struct IntentAnswer {
+    max_read: Ts,
+    /// Whether the write batch may not be durable yet (R86).
+    is_early: bool,
+}
+
+impl From<wire::WriteResponse> for IntentAnswer {
+    fn from(response: wire::WriteResponse) -> Self {
+        Self { max_read: Ts(response.max_read), is_early: response.is_early }
+    }
+}
+
+impl From<&wire::WriteManyResponse> for IntentAnswer {
+    fn from(response: &wire::WriteManyResponse) -> Self {
+        Self { max_read: Ts(response.max_read), is_early: response.is_early }
+    }
+}
 
 /// The transactions of one gateway. Cheap to clone.
 #[derive(Clone)]
@@ -156,6 +177,10 @@ pub struct Transaction {
     in_flight: Arc<Semaphore>,
     /// Whether a write batch was sent after its statement was answered.
     has_buffered: bool,
+    /// Whether new write batches may be answered before their sync (R86).
+    allows_early_answers: bool,
+    /// The chunks that have given such answers.
+    unconfirmed: BTreeSet<ChunkId>,
     /// The last write batches, which the commit sends.
     unsent: Vec<bundles::EncodedWrite>,
     /// Whether the next change is among the last write batches.
@@ -223,6 +248,8 @@ impl TransactionClient {
             batches: JoinSet::new(),
             in_flight: Arc::new(Semaphore::new(IN_FLIGHT_KIB)),
             has_buffered: false,
+            allows_early_answers: false,
+            unconfirmed: BTreeSet::new(),
             unsent: Vec::new(),
             expects_commit: false,
             locked_by_read: None,
@@ -307,7 +334,7 @@ impl Transaction {
         self.core.has_writes()
     }
 
-    /// Writes intents for rows of `table` (all columns, in table order) and waits until they are durable.
+    /// Writes intents for rows of `table` (all columns, in table order) and waits for the answers.
     ///
     /// # Errors
     /// The first rejection. After it the transaction can only be aborted.
@@ -318,12 +345,12 @@ impl Transaction {
         stamp: StatementStamp,
     ) -> Result<u64, Rejection> {
         let rows = self.send(table, batch, stamp).await?;
-        self.wait_durable().await?;
+        self.wait_for_answers().await?;
         Ok(rows)
     }
 
-    /// Sends rows as write intents. Waits only while too many rows are in flight; [`Self::wait_durable`] waits until
-    /// they are durable.
+    /// Sends rows as write intents. Waits only while too many rows are in flight; [`Self::wait_for_answers`] must
+    /// follow.
     pub async fn send(
         &mut self,
         table: &Arc<Table>,
@@ -342,8 +369,8 @@ impl Transaction {
         Ok(rows)
     }
 
-    /// Waits until everything sent is durable.
-    pub async fn wait_durable(&mut self) -> Result<(), Rejection> {
+    /// Waits until the transaction can read everything that it has sent. Without early answers it is durable, too (R86).
+    pub async fn wait_for_answers(&mut self) -> Result<(), Rejection> {
         self.join_batches().await;
         self.check_failed()
     }
@@ -456,7 +483,12 @@ impl Transaction {
         }
         for (chunk, end) in ends {
             match end {
-                Ok(max_read) => self.core.note_acknowledged(max_read),
+                Ok(answer) => {
+                    self.core.note_acknowledged(answer.max_read);
+                    if answer.is_early {
+                        self.unconfirmed.insert(chunk);
+                    }
+                }
                 Err(rejection) => {
                     if is_surely_not_there(&rejection) {
                         self.core.note_rejected(chunk);
@@ -600,8 +632,11 @@ impl Inner {
         header: BatchHeader,
         request: wire::WriteRequest,
     ) -> Result<wire::WriteResponse, Rejection> {
+        let is_first = AtomicBool::new(true);
         let attempt = |route: Route, deadline| {
             let mut request = request.clone();
+            // R86: a delayed earlier attempt could bring a lost write batch back, after reads that have missed it.
+            request.allows_early_answer &= is_first.swap(false, Ordering::Relaxed);
             request.chunk = Some(route.chunk);
             request.catalog_version = request.catalog_version.max(route.version.0);
             async move { self.cluster.write(route.node, request, deadline).await }

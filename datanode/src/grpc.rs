@@ -15,8 +15,8 @@ use tokio::time::Instant;
 use tonic::{Request, Response, Status, Streaming};
 
 use crate::request::{
-    ChunkSizesCall, DecideCall, LockCall, MaintainCall, OutcomeCall, ResolveCall, ScanCall, SealCall, UndoCall,
-    WriteCall, check_wire_version, transaction,
+    ChunkSizesCall, ConfirmCall, DecideCall, LockCall, MaintainCall, OutcomeCall, ResolveCall, ScanCall, SealCall,
+    UndoCall, WriteCall, check_wire_version, transaction,
 };
 use crate::service::{DataService, outcome_of_decision};
 use crate::shared_scans::{self, ScanResponses, ShardMessages};
@@ -36,6 +36,13 @@ impl DataNodeService for DataService {
         request: Request<wire::WriteManyRequest>,
     ) -> Result<Response<wire::WriteManyResponse>, Status> {
         Ok(Response::new(LocalDataNode::write_many(self, request.into_inner()).await))
+    }
+
+    async fn confirm_intent(
+        &self,
+        request: Request<wire::ConfirmIntentRequest>,
+    ) -> Result<Response<wire::ConfirmIntentResponse>, Status> {
+        Ok(Response::new(LocalDataNode::confirm_intent(self, request.into_inner()).await?))
     }
 
     async fn resolve_many(
@@ -217,6 +224,14 @@ impl LocalDataNode for DataService {
 
     async fn write_many(&self, request: wire::WriteManyRequest) -> wire::WriteManyResponse {
         self.0.write_with_outcomes(request).await
+    }
+
+    async fn confirm_intent(
+        &self,
+        request: wire::ConfirmIntentRequest,
+    ) -> Result<wire::ConfirmIntentResponse, Rejection> {
+        let max_read = self.0.confirm_intent(ConfirmCall::try_from(request)?).await?;
+        Ok(wire::ConfirmIntentResponse { max_read: max_read.0 })
     }
 
     async fn find_taken_keys(&self, request: wire::FindTakenKeysRequest) -> wire::FindTakenKeysResponse {

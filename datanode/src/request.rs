@@ -46,6 +46,16 @@ pub struct WriteCall {
     pub releases_locks: bool,
     /// What becomes of the deleted rows; `None` if the gateway does not tell (R60).
     pub replaced: Option<ReplacedRows>,
+    /// Whether the answer may precede the sync (R86).
+    pub allows_early_answer: bool,
+}
+
+pub struct ConfirmCall {
+    pub version: CatalogVersion,
+    pub chunk: ChunkRef,
+    pub transaction: TransactionId,
+    pub batch_count: u32,
+    pub has_locks: bool,
 }
 
 pub struct LockCall {
@@ -189,10 +199,27 @@ impl TryFrom<wire::WriteRequest> for WriteCall {
             kept_columns: wire.kept_columns,
             has_locks: wire.has_locks,
             portion: wire.portion,
+            // The locks that a shard takes for such keys must be checked after the sync.
+            allows_early_answer: wire.allows_early_answer && wire.unique_keys.is_empty(),
             unique_keys: wire.unique_keys,
             releases_locks: wire.releases_locks && mode == WriteMode::OnePhase,
             replaced,
             lock: wire.lock.filter(|_| floor.is_some()).map(|lock| locks_of(&lock, chunk)).transpose()?,
+        })
+    }
+}
+
+impl TryFrom<wire::ConfirmIntentRequest> for ConfirmCall {
+    type Error = Rejection;
+
+    fn try_from(wire: wire::ConfirmIntentRequest) -> Result<Self, Rejection> {
+        check_wire_version(wire.wire_version)?;
+        Ok(Self {
+            version: CatalogVersion(wire.catalog_version),
+            chunk: chunk_ref(wire.chunk)?,
+            transaction: transaction(wire.transaction)?,
+            batch_count: wire.batch_count,
+            has_locks: wire.has_locks,
         })
     }
 }

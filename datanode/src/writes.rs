@@ -24,7 +24,7 @@ use crate::locks::{NodeLocks, ReleaseGuard, lost_locks};
 use crate::pending_rows::PendingKey;
 use crate::replay_purges::purge_replayed;
 use crate::replica_roles::LocalChunk;
-use crate::request::{ChunkRef, DecideCall, WriteCall};
+use crate::request::{ChunkRef, ConfirmCall, DecideCall, WriteCall};
 use crate::service::{DataServiceState, commit_of};
 
 /// The part of an admitted write that stays with its caller.
@@ -42,12 +42,13 @@ struct ShardWrite {
     check: KeyCheck,
     locks: Arc<NodeLocks>,
     relies_on_locks: bool,
+    allows_early_answer: bool,
     /// Whether its locks or its rows were gone at its arrival, so that only a duplicate succeeds.
     is_orphan: bool,
     /// Whether the commits that its tombstones have seen were logged for it (R19).
     has_outcomes: bool,
     /// R17: the pass is returned only when the rows are durable, even if the caller is gone.
-    _held: (GatePass, Option<ReleaseGuard>),
+    held: (GatePass, Option<ReleaseGuard>),
 }
 
 enum Attempt {
@@ -71,12 +72,28 @@ impl DataServiceState {
         let transaction = call.write.transaction;
 
         let (admission, write) = self.admit_write(call).await?;
-        let WriteAck { commit, max_read, row_count } = self.write_alone(admission, write).await?;
+        let WriteAck { commit, max_read, row_count, is_early } = self.write_alone(admission, write).await?;
         if releases_locks {
             self.unlock([transaction]);
         }
 
-        Ok(wire::WriteResponse { commit: commit.unwrap_or_default().0, max_read: max_read.0, row_count })
+        Ok(wire::WriteResponse { commit: commit.unwrap_or_default().0, max_read: max_read.0, row_count, is_early })
+    }
+
+    /// Does for early write batches what [`ShardWrite::finish`] does for others (R86). Returns `max_read`.
+    pub(crate) async fn confirm_intent(&self, call: ConfirmCall) -> Result<Ts, Rejection> {
+        let ConfirmCall { chunk: ChunkRef { chunk, epoch }, transaction, batch_count, .. } = call;
+        let local = self.local_chunk(call.version, call.chunk).await?;
+
+        let confirm =
+            move |shard: Shard| async move { shard.confirm_intent(chunk, epoch, transaction, batch_count).await };
+        let max_read = local.shard.call(ShardLane::Write, confirm).await?;
+
+        // R21: a write intent protects the locks only from now on.
+        if call.has_locks && !self.locks.holds(chunk, transaction) {
+            return Err(lost_locks());
+        }
+        Ok(max_read)
     }
 
     pub(crate) async fn write_many(&self, request: wire::WriteManyRequest) -> wire::WriteManyResponse {
@@ -127,7 +144,10 @@ impl DataServiceState {
 
         for (position, written) in results.into_iter().chain(alone) {
             match written {
-                Ok(written) => response.max_read = response.max_read.max(written.max_read.0),
+                Ok(written) => {
+                    response.max_read = response.max_read.max(written.max_read.0);
+                    response.is_early |= written.is_early;
+                }
                 Err(rejection) => drop(response.refusals.insert(position, rejection.into())),
             }
         }
@@ -184,7 +204,7 @@ impl DataServiceState {
 
         self.roles.writes.note_rows(write.rows.len());
         let _room = self.write_room(&local, write.rows.len()).await?;
-        let _held = (self.roles.gates.enter(chunk).await?, own_locks);
+        let held = (self.roles.gates.enter(chunk).await?, own_locks);
 
         let check = KeyCheck::new(call.unique_keys, &local, &self.locks, &self.usage);
         let write = ShardWrite {
@@ -194,9 +214,10 @@ impl DataServiceState {
             check,
             locks,
             relies_on_locks,
+            allows_early_answer: call.allows_early_answer,
             is_orphan,
             has_outcomes: false,
-            _held,
+            held,
         };
         Ok((Admission { local, portion, _room }, write))
     }
@@ -338,7 +359,11 @@ impl ShardWrite {
             return Ok(None);
         }
 
-        let record = shard.append_now(&self.write, &self.kept_columns)?;
+        let record = if self.allows_early_answer {
+            shard.append_early(&self.write, &self.kept_columns)?
+        } else {
+            shard.append_now(&self.write, &self.kept_columns)?
+        };
         Ok(Some(LoggedWrite { record, key_locks, had_locks }))
     }
 
@@ -346,6 +371,10 @@ impl ShardWrite {
         let Some(LoggedWrite { record, key_locks, had_locks }) = appended? else {
             return Ok(Attempt::LacksOutcomes(Box::new(self)));
         };
+        if record.is_early() {
+            return Ok(Attempt::Written(record.answer_early(Box::new(self.held))));
+        }
+
         let written = record.acknowledged().await?;
         // R21: a write intent protects the locks only from now on.
         if self.write.mode != WriteMode::OnePhase && had_locks && !self.holds_locks(&key_locks) {

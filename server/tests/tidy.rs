@@ -398,7 +398,7 @@ fn cited_rules_are_defined() {
     let page = std::fs::read_to_string(root().join(RULES)).unwrap();
     let headings = page.lines().filter_map(|line| line.strip_prefix("### ")?.split_once(':'));
     let defined: BTreeSet<_> = headings.map(|(rule, _)| rule).collect();
-    assert!(defined.len() == 80, "{RULES} defines {} rules", defined.len());
+    assert!(defined.len() == 81, "{RULES} defines {} rules", defined.len());
     check_all(|_, source| {
         let unknown = cited_rules(&source.text).filter(|(_, rule)| !defined.contains(rule));
         unknown.map(|(number, rule)| format!("line {number}: {rule} is not in {RULES}")).collect()

@@ -12,7 +12,9 @@ use meridian_proto::rows::encode_rows;
 use meridian_proto::{ChunkId, NodeId, Rejection, SchemaVersion, TransactionId, Ts, wire};
 
 use super::change::{ChunkWrite, RowsToDelete, add_tombstones};
-use super::{Inner, IntentResult, RetryBudget, Route, StatementStamp, Transaction, resolve_request, route};
+use super::{
+    Inner, IntentAnswer, IntentResult, RetryBudget, Route, StatementStamp, Transaction, resolve_request, route,
+};
 use crate::coordinator::BatchHeader;
 use crate::data::SendError;
 
@@ -130,6 +132,7 @@ impl Transaction {
             let mut request = self.inner.request_without_rows(self.id, header, schema_version, stamp);
             request.has_locks = self.has_locks_in(write.chunk);
             request.unique_keys = unique_keys;
+            request.allows_early_answer = self.allows_early_answers;
             add_tombstones(&mut request, write.deleted);
             intents.push(((header, request), write.rows));
         }
@@ -165,12 +168,24 @@ pub(super) fn encode_writes(intents: Vec<(EncodedWrite, RecordBatch)>) -> Result
     intents.into_iter().map(encode).collect()
 }
 
+/// R86: only the first attempt of a write batch is answered early, and none that a commit sends.
+pub(super) fn forbid_early_answers(writes: &mut [EncodedWrite]) {
+    for (_, request) in writes {
+        request.allows_early_answer = false;
+    }
+}
+
 impl Inner {
-    pub(super) async fn send_bundle(&self, writes: Vec<EncodedWrite>, hold: Duration) -> Vec<IntentResult> {
+    pub(super) async fn send_bundle(&self, mut writes: Vec<EncodedWrite>, hold: Duration) -> Vec<IntentResult> {
         let patience = RetryBudget::statement();
         let to = route(&self.cluster.catalog.current(), writes[0].0.chunk);
         let is_bundle = writes.len() > 1 || !hold.is_zero() || to.is_ok_and(|to| self.outcomes.has_any_for(to.node));
-        let answer = if is_bundle { self.try_bundle(&writes, None, hold, patience).await.ok() } else { None };
+        if !is_bundle {
+            return self.finish_bundle(writes, None, patience).await;
+        }
+
+        let answer = self.try_bundle(&writes, None, hold, patience).await.ok();
+        forbid_early_answers(&mut writes);
         self.finish_bundle(writes, answer, patience).await
     }
 
@@ -214,13 +229,13 @@ impl Inner {
     ) -> Vec<IntentResult> {
         let (mut ends, mut again) = (Vec::with_capacity(writes.len()), Vec::new());
         for (position, (header, request)) in (0..).zip(writes) {
-            let told = answer.as_mut().map(|answer| (answer.refusals.remove(&position), Ts(answer.max_read)));
-            match told.map(|(rejection, max_read)| (rejection.map(Rejection::try_from), max_read)) {
-                Some((None, max_read)) => ends.push((header.chunk, Ok(max_read))),
+            let told = answer.as_mut().map(|answer| (answer.refusals.remove(&position), IntentAnswer::from(&*answer)));
+            match told.map(|(rejection, accepted)| (rejection.map(Rejection::try_from), accepted)) {
+                Some((None, accepted)) => ends.push((header.chunk, Ok(accepted))),
                 Some((Some(Ok(rejection)), _)) if is_final(&rejection) => ends.push((header.chunk, Err(rejection))),
                 _ => again.push(async move {
                     let sent = self.send_batch_with(patience, header, request).await;
-                    (header.chunk, sent.map(|response| Ts(response.max_read)))
+                    (header.chunk, sent.map(IntentAnswer::from))
                 }),
             }
         }

@@ -159,7 +159,7 @@ impl Transaction {
         Ok(parts)
     }
 
-    /// Sends the tombstones of rows as write intents; [`Self::wait_durable`] waits until they are durable.
+    /// Sends the tombstones of rows as write intents; [`Self::wait_for_answers`] must follow.
     pub async fn send_tombstones(
         &mut self,
         table: &Arc<Table>,
@@ -286,7 +286,7 @@ impl Transaction {
         let locked = writes.iter().map(|write| write.chunk).filter(|chunk| self.has_locks_in(*chunk));
         let changed_last: Vec<ChunkId> = if is_all { locked.collect() } else { Vec::new() };
         self.start_batches(writes, table.schema.version, stamp).await?;
-        self.wait_durable().await?;
+        self.wait_for_answers().await?;
         self.held.changed_last.extend(changed_last);
         Ok(())
     }

@@ -7,7 +7,7 @@ use std::time::Duration;
 use meridian_proto::catalog::Chunk;
 use meridian_proto::{ChunkId, Rejection, Ts};
 
-use super::bundles::EncodedWrite;
+use super::bundles::{EncodedWrite, forbid_early_answers};
 use super::ending::safer_than_record_chunk;
 use super::{CommitError, RetryBudget, Transaction, decide_request, route};
 use crate::coordinator::{CommitAction, CommitCoordinator, DecisionRequest};
@@ -74,6 +74,8 @@ impl Transaction {
         let mut unsent =
             if self.has_buffered { self.inner.cluster.buffered_changes.withdraw(self.id) } else { Vec::new() };
         unsent.append(&mut self.unsent);
+        forbid_early_answers(&mut unsent);
+        self.allows_early_answers = false;
 
         if self.core.lone_intent().is_some()
             && self.relies_only_on(record_chunk)
@@ -102,6 +104,7 @@ impl Transaction {
             return None;
         }
 
+        assert!(!self.needs_confirmation(), "R86: a commit follows the confirmation of early answers");
         let CommitAction::Decide(mut decide) = self.core.end_with(writes.len()) else { return None };
         let along: BTreeSet<ChunkId> = writes.iter().map(|(header, _)| header.chunk).collect();
         let release = self.release_with(&mut decide, &along);
@@ -129,6 +132,7 @@ impl Transaction {
 
     /// The decision may stand even if this future is dropped. A later abort then learns it from the commit record.
     pub(super) async fn ask_for_commit(&mut self, decide: &DecisionRequest) -> Result<Ts, CommitError> {
+        assert!(!self.needs_confirmation(), "R86: a commit follows the confirmation of early answers");
         let was_asked = std::mem::replace(&mut self.may_be_committed, true);
         match self.inner.decide(self.id, decide, true, RetryBudget::statement()).await {
             Err(CommitError::Aborted(rejection)) if was_asked => Err(CommitError::Unknown(rejection)),

@@ -26,7 +26,7 @@ impl Transaction {
         let floor = async { if own.is_none() && asks_now { call.await.map(Some) } else { Ok(own) } };
         let stored = async {
             self.start_traces().await?;
-            self.wait_durable().await
+            self.confirm_early_answers().await
         };
         Ok(try_join(stored, floor).await?.1)
     }

@@ -193,7 +193,10 @@ impl HeldRows {
         let mut answer = wire::WriteManyResponse::default();
         for (chunk, end) in join_all(bundles).await.into_iter().flatten() {
             match end {
-                Ok(max_read) => answer.max_read = answer.max_read.max(max_read.0),
+                Ok(accepted) => {
+                    answer.max_read = answer.max_read.max(accepted.max_read.0);
+                    answer.is_early |= accepted.is_early;
+                }
                 Err(rejection) => {
                     answer.refusals.insert(positions[&chunk], rejection.into());
                 }

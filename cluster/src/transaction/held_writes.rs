@@ -10,7 +10,7 @@ use arrow::compute::concat_batches;
 use futures::future::try_join_all;
 use meridian_proto::catalog::Table;
 use meridian_proto::rows::decode_rows;
-use meridian_proto::{CatalogVersion, ChunkId, NodeId, Rejection, Ts, wire};
+use meridian_proto::{CatalogVersion, ChunkId, NodeId, Rejection, wire};
 use tokio::time::Instant;
 use tonic::client::Grpc;
 use tonic::codegen::http::uri::PathAndQuery;
@@ -20,7 +20,7 @@ use tonic_prost::ProstCodec;
 use super::bundles::TableBatch;
 use super::change::ChunkWrite;
 use super::held_rows::{HeldPortion, PLACE_PATH, PlaceRequest, SEND_PATH, SendRequest};
-use super::{Inner, IntentResult, StatementStamp, Transaction, WRITE_TIMEOUT};
+use super::{Inner, IntentAnswer, IntentResult, StatementStamp, Transaction, WRITE_TIMEOUT};
 use crate::NodeChannel;
 use crate::channel::{MESSAGE_BYTES_MAX, TrafficClass};
 
@@ -177,7 +177,7 @@ fn results_of(chunks: &[ChunkId], answer: Result<wire::WriteManyResponse, Reject
     for (position, chunk) in (0u32..).zip(chunks) {
         let result = match answer.refusals.remove(&position) {
             Some(refusal) => Err(Rejection::try_from(refusal).unwrap_or_else(Rejection::from)),
-            None => Ok(Ts(answer.max_read)),
+            None => Ok(IntentAnswer::from(&answer)),
         };
         results.push((*chunk, result));
     }

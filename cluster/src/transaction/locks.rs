@@ -329,7 +329,7 @@ impl Transaction {
         }
         self.start_traces().await?;
         let confirmed = self.confirm_old_locks().await;
-        self.wait_durable().await.and(confirmed)
+        self.wait_for_answers().await.and(confirmed)
     }
 
     /// Whether a write to this chunk relies on no lock elsewhere. Only then can the chunk commit it in one phase.

@@ -161,10 +161,10 @@ impl Transaction {
         oid: u32,
         commands: Vec<MetaCommand>,
     ) -> Result<Option<(DecisionRequest, Ts)>, Rejection> {
-        self.wait_durable().await?;
+        self.confirm_early_answers().await?;
         // R21: the DDL relies on locked rows as a write would, so it needs their traces and a decision.
         self.start_traces().await?;
-        self.wait_durable().await?;
+        self.wait_for_answers().await?;
         self.confirm_locks().await?;
         let CommitAction::Decide(mut decide) = self.core.end() else {
             return self.inner.step(oid, PendingDdlStep::Prepare { commands, intents: None }).await.map(|_| None);

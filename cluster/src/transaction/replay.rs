@@ -13,7 +13,7 @@ use super::{StatementStamp, Transaction, TransactionClient};
 use crate::view::CatalogView;
 
 impl Transaction {
-    /// Sends a write intent without locks or checks; [`Self::wait_durable`] waits until it is durable.
+    /// Sends a write intent without locks or checks; [`Self::wait_for_answers`] must follow.
     pub async fn send_replayed(
         &mut self,
         (table, chunk): (&Table, ChunkId),

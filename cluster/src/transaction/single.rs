@@ -7,7 +7,7 @@ use arrow::datatypes::SchemaRef;
 use meridian_proto::catalog::Table;
 use meridian_proto::{ChunkId, Rejection, Ts, wire};
 
-use super::{ChunkLockSet, StatementStamp, Transaction, route};
+use super::{ChunkLockSet, IntentAnswer, StatementStamp, Transaction, route};
 use crate::buffered_changes::ChangedRow;
 use crate::local::{ScanPart, SendableFragment};
 use crate::lock_wait::LockWait;
@@ -113,6 +113,7 @@ impl Transaction {
         let request = wire::WriteRequest {
             deleted: lock.unchanged.map(|rows| wire::DeletedRows { fate, ..rows }),
             has_locks: true,
+            allows_early_answer: self.allows_early_answers,
             kept_columns: row.kept_columns(),
             ..request
         };
@@ -122,10 +123,10 @@ impl Transaction {
         self.batches.spawn(async move {
             let Some(request) = sending.due().await else { return Vec::new() };
             let response = Box::pin(inner.send_batch(header, request)).await;
-            vec![(chunk, response.inspect(|_| sending.note_stored()).map(|response| Ts(response.max_read)))]
+            vec![(chunk, response.inspect(|_| sending.note_stored()).map(IntentAnswer::from))]
         });
         if self.inner.cluster.buffered_changes.is_full(self.id) {
-            self.wait_durable().await
+            self.wait_for_answers().await
         } else {
             self.collect_finished()
         }

@@ -1,6 +1,6 @@
 //! Rows of one chunk that are in no segment yet. They stay in the decoded batches in which they arrived, so that an
-//! append takes constant time; a flush sorts them. Only acknowledged rows are here, so that a reader never sees rows
-//! that a crash or a failover can take away.
+//! append takes constant time; a flush sorts them. Only acknowledged rows are here, so that no other transaction sees
+//! rows that a crash or a failover can take away.
 
 mod convert;
 mod findings;

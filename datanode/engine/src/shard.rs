@@ -8,6 +8,7 @@ mod unread;
 mod bands;
 mod budget;
 mod due;
+mod early;
 mod footprints;
 mod hits;
 mod lifecycle;

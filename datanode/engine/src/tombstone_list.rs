@@ -279,6 +279,7 @@ impl TombstoneV3 {
 
 impl LsnSpan {
     pub const ALL: Self = Self { after: Lsn(0), upto: Lsn(u64::MAX) };
+    pub const NONE: Self = Self { after: Lsn(0), upto: Lsn(0) };
 
     fn of(self, list: &[ListedTombstone]) -> &[ListedTombstone] {
         let list = &list[..list.partition_point(|(lsn, _)| *lsn <= self.upto)];

@@ -218,6 +218,7 @@ impl DataNodeLab {
 
     pub async fn write_request(&self, chunk: ChunkId, sequence: u64, rows: &RecordBatch) -> wire::WriteRequest {
         wire::WriteRequest {
+            allows_early_answer: false,
             wire_version: WIRE_VERSION,
             catalog_version: self.view().version().0,
             chunk: Some(self.reference(chunk)),

@@ -25,7 +25,7 @@ fn payment(id: usize, amount: usize) -> String {
     format!("BEGIN; {a}; SELECT n FROM a WHERE id = {id}; {b}; {c}; INSERT INTO history VALUES ({amount}); COMMIT")
 }
 
-fn count_of(node: &ServerNode, histogram: &str) -> u64 {
+pub fn count_of(node: &ServerNode, histogram: &str) -> u64 {
     let (metrics, name) = (node.get("/metrics").unwrap().1, format!("meridian_{histogram}_duration_seconds_count"));
     let line = metrics.lines().find(|line| line.starts_with(&name)).unwrap();
     line.rsplit(' ').next().unwrap().parse().unwrap()

@@ -47,6 +47,7 @@ mod dialect_values;
 mod disk;
 mod drops;
 mod dumps;
+mod early_answers;
 mod emptied_tables;
 mod event_loops;
 mod explain;

@@ -16,7 +16,7 @@ use meridian_proto::{ColumnId, Lsn, Ts};
 use crate::index::IndexLookup;
 use crate::scan::ValueBound;
 use crate::tombstone::{CandidateRows, RowOrigin, RowTombstone};
-use crate::tombstone_list::{LsnSpan, RowsHit, TombstoneList};
+use crate::tombstone_list::{ListedTombstone, LsnSpan, RowsHit, TombstoneList};
 use crate::visibility::ReaderView;
 
 /// Most rows that are hashed one by one for a tombstone. Each costs about as much as 30 rows of a whole batch.
@@ -33,6 +33,8 @@ pub struct MemtableRead<'a> {
     /// Number of rows that indexes have spared the reader.
     pub skipped: Cell<usize>,
     pub tombstones: &'a TombstoneList,
+    /// The reader's own tombstones that are not acknowledged yet (R86). Their hits are not cached.
+    pub early: &'a [ListedTombstone],
     pub schema: &'a TableSchema,
     pub time: Option<ColumnId>,
 }
@@ -84,13 +86,47 @@ impl BatchFacts {
 
         let fresh = LsnSpan { after: self.upto, upto: reading.tombstones.newest() };
         if fresh.after < fresh.upto {
-            self.match_tombstones(batch, reading, fresh, origin)?;
+            self.match_tombstones(batch, reading, fresh, &origin)?;
             self.upto = fresh.upto;
         }
 
+        let early_hits = self.find_early_hits(batch, reading, &origin)?;
         let known = if sees_settled { self.settled.clone() } else { SettledHits::default() };
         let seen = self.hits[known.hit_count..].iter().filter(|(tombstone, _)| tombstone.is_seen(reading.view));
-        Ok(without_rows(known.left, seen.flat_map(|(_, rows)| rows), batch.num_rows()))
+        Ok(without_rows(known.left, seen.flat_map(|(_, rows)| rows).chain(&early_hits), batch.num_rows()))
+    }
+
+    fn find_early_hits(
+        &mut self,
+        batch: &RecordBatch,
+        reading: &MemtableRead<'_>,
+        origin: impl Fn(usize) -> RowOrigin,
+    ) -> Result<Vec<u32>, ArrowError> {
+        let mut hits = Vec::new();
+        if reading.early.is_empty() {
+            return Ok(hits);
+        }
+
+        let times = reading.time.and_then(|time| self.range(batch, reading.schema.position_of(time)?));
+        let mut candidates = CandidateRows::try_new(batch, reading.schema, reading.time)?;
+        for (_, tombstone) in reading.early.iter().filter(|(_, tombstone)| tombstone.rows.overlaps(times)) {
+            hits.extend(self.find_hits(tombstone, &mut candidates, batch, reading, &origin)?);
+        }
+        Ok(hits)
+    }
+
+    fn find_hits(
+        &mut self,
+        tombstone: &RowTombstone,
+        candidates: &mut CandidateRows<'_>,
+        batch: &RecordBatch,
+        reading: &MemtableRead<'_>,
+        origin: impl Fn(usize) -> RowOrigin,
+    ) -> Result<Vec<u32>, ArrowError> {
+        match self.find_suspects(tombstone, candidates, batch.num_rows())? {
+            Some(suspects) => hits_among(suspects, tombstone, batch, reading, origin),
+            None => candidates.hits(tombstone, origin),
+        }
     }
 
     /// Adds the next hits to the mask, up to one that this reader could not use.
@@ -125,10 +161,7 @@ impl BatchFacts {
         let times = reading.time.and_then(|time| self.range(batch, reading.schema.position_of(time)?));
         let mut candidates = CandidateRows::try_new(batch, reading.schema, reading.time)?;
         for (_, tombstone) in matching.singly.iter().filter(|(_, tombstone)| tombstone.rows.overlaps(times)) {
-            let hits = match self.find_suspects(tombstone, &mut candidates, batch.num_rows())? {
-                Some(suspects) => hits_among(suspects, tombstone, batch, reading, &origin)?,
-                None => candidates.hits(tombstone, &origin)?,
-            };
+            let hits = self.find_hits(tombstone, &mut candidates, batch, reading, &origin)?;
             self.add(tombstone, hits, batch);
         }
         let is_in_time = |tombstone: &RowTombstone| tombstone.rows.overlaps(times);

@@ -320,17 +320,20 @@ impl<'a, T: RowNumbering, O: Fn(&T, usize) -> Option<RowOrigin>> Search<'a, T, O
     /// Notes a row if it is visible. Returns the commit timestamp of its tombstone, if that is known.
     fn test(&mut self, number: usize) -> Result<Option<Ts>, ArrowError> {
         self.tested += 1;
-        let MemtableRead { view, tombstones, .. } = *self.reading;
+        let MemtableRead { view, tombstones, early, .. } = *self.reading;
         let rows = self.batch_of(number);
         let Some(origin) = (self.origin)(rows, number - rows.first()) else {
             self.has_unseen = true;
             return Ok(None);
         };
         let mut hitting = Vec::new();
-        if !tombstones.is_empty() {
-            hitting = tombstones.hitting(&self.hash_row(rows, number - rows.first(), origin)?, LsnSpan::ALL);
+        let mut is_deleted_early = false;
+        if !tombstones.is_empty() || !early.is_empty() {
+            let row = self.hash_row(rows, number - rows.first(), origin)?;
+            hitting = tombstones.hitting(&row, LsnSpan::ALL);
+            is_deleted_early = early.iter().any(|(_, tombstone)| tombstone.hits(&row));
         }
-        if hitting.iter().all(|tombstone| !tombstone.is_seen(view)) {
+        if !is_deleted_early && hitting.iter().all(|tombstone| !tombstone.is_seen(view)) {
             self.found.push(number);
             self.has_unseen |= !hitting.is_empty();
         }

@@ -117,6 +117,7 @@ fn seen_beside(memtable: &Memtable, view: &ReaderView, tombstones: &TombstoneLis
         sought: None,
         skipped: 0.into(),
         tombstones,
+        early: &[],
         schema: &schema(),
         time: Some(schema().columns[0].id),
     };

@@ -67,6 +67,10 @@ pub enum EngineBug {
     SparedReplicaJoins,
     /// R61: a spared replica leaves the in-sync set before the others hold a write of the epoch.
     SparedWithoutWrite,
+    /// R86: a write intent is confirmed although it lacks write batches.
+    LostBatchesConfirmed,
+    /// R86: a scan of a row group misses the early tombstones of its transaction.
+    EarlyTombstonesMissed,
 }
 
 /// Plants a bug in all replicas of this thread.

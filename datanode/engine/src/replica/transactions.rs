@@ -181,6 +181,26 @@ impl Replica {
         Ok(conflicts)
     }
 
+    /// Answers once all write batches of an intent are acknowledged. Some were answered before that, and a failover or
+    /// a full disk may have cut them off (R86).
+    pub fn confirm_intent(
+        &self,
+        epoch: Epoch,
+        transaction: TransactionId,
+        batch_count: u32,
+    ) -> Result<ReplicaReply<()>, Rejection> {
+        self.check(epoch)?;
+        if matches!(self.phase(transaction), Phase::Ended { .. } | Phase::Resolved) {
+            return Err(Rejection::Aborted(format!("transaction {transaction} was aborted")));
+        }
+        if self.batch_count(transaction) < batch_count as usize && !is_planted(EngineBug::LostBatchesConfirmed) {
+            return Err(Rejection::Aborted("a write was lost in a failover, a restart or on a full disk".to_owned()));
+        }
+
+        let last = self.log.pending_of(transaction).next_back();
+        Ok(self.step(last.map_or(Lsn(0), |record| record.lsn), ()))
+    }
+
     /// Appends the commit record (R11). A commit becomes an abort unless all batches of the write intent are here, so
     /// that no later request can commit the transaction.
     pub fn decide(&mut self, decide: &DecideTransaction) -> Result<ReplicaReply<CommitDecision>, Rejection> {
@@ -376,7 +396,9 @@ impl Replica {
     /// Number of the transaction's write batches in the log.
     #[must_use]
     pub fn batch_count(&self, id: TransactionId) -> usize {
-        self.row_counts(id).count()
+        let uncommitted = self.state.intents.get(&id).map_or(0, |intent| intent.batches.len());
+        let ended = self.state.ended.get(&id).map_or(0, |ended| ended.batches.len());
+        uncommitted + ended + self.log.pending_of(id).filter_map(rows_of).count()
     }
 
     /// The greatest number among the write batches of a write intent.

@@ -27,10 +27,10 @@ use crate::index::IndexLookup;
 use crate::keys::SeriesTracker;
 use crate::layout;
 use crate::manifest::{CompressionV2, ManifestV3, VersionInvariant};
-use crate::memtable::{FrozenMemtable, MemoryRows, Memtable, MemtableRead};
+use crate::memtable::{FrozenMemtable, MemoryRows, Memtable, MemtableRead, VisibleRows};
 use crate::pace::{TurnLock, executor};
 use crate::record::SpecBody;
-use crate::replica::{Replica, ReplicaState};
+use crate::replica::{ANY_TIME, Replica, ReplicaState};
 use crate::scan::{ScanSpec, SortKey};
 use crate::tombstone::RowTombstone;
 use crate::visibility::{IntentOutcome, ReaderView};
@@ -282,7 +282,13 @@ impl<D: Disk> ChunkState<D> {
     /// The current tombstones, for a reader of segments.
     pub fn chunk_tombstones(&self) -> ChunkTombstones {
         let list = self.replica.state().tombstones.clone();
-        ChunkTombstones { upto: list.newest(), list, schema: Arc::clone(&self.schema), time: self.sort.time }
+        let schema = Arc::clone(&self.schema);
+        ChunkTombstones { upto: list.newest(), list, early: Vec::new(), schema, time: self.sort.time }
+    }
+
+    /// The same, for a reader that may have written tombstones itself.
+    pub fn tombstones_for(&self, view: &ReaderView) -> ChunkTombstones {
+        ChunkTombstones { early: self.pending.early.tombstones(view), ..self.chunk_tombstones() }
     }
 
     /// The tombstones that may hide rows wrongly, because an older release has erased commit timestamps that they need.
@@ -302,13 +308,19 @@ impl<D: Disk> ChunkState<D> {
     ) -> Result<(MemoryRows, u64), ArrowError> {
         let (bounds, tombstones, skipped) = (&scan.bounds, &self.replica.state().tombstones, Cell::new(0));
         let (schema, time) = (&self.schema, self.sort.time);
-        let reading = MemtableRead { view, columns, bounds, sought, skipped, tombstones, schema, time };
+        let early = &self.pending.early.tombstones(view);
+        let reading = MemtableRead { view, columns, bounds, sought, skipped, tombstones, early, schema, time };
         let mut rows = MemoryRows::default();
         if let Some(frozen) = &self.frozen {
             frozen.contents.add_visible(&reading, series, |transaction| frozen.outcome(transaction), &mut rows)?;
         }
         self.memtable.contents().add_visible(&reading, series, |_| IntentOutcome::Undecided, &mut rows)?;
-        let all = self.memtable.rows() + self.frozen.as_ref().map_or(0, FrozenMemtable::rows);
+
+        let mut all = self.memtable.rows() + self.frozen.as_ref().map_or(0, FrozenMemtable::rows);
+        if let Some(own) = self.pending.early.rows(view, schema, time)? {
+            all += own.num_rows() as u64;
+            rows.plain.push(VisibleRows { batch: own.project(columns)?, times: ANY_TIME });
+        }
         Ok((rows, all.saturating_sub(reading.skipped.get() as u64)))
     }
 

@@ -189,7 +189,7 @@ impl<D: Disk> DifferenceStream<D> {
     }
 
     async fn read(&self, open_group: &OpenRowGroup<D>) -> Result<VersionedRows, EngineError> {
-        let OpenRowGroup { reader, row_group, segment } = open_group;
+        let OpenRowGroup { reader, row_group, segment, .. } = open_group;
         segment.find_hits_in(reader, *row_group, &self.chunk_tombstones).await?;
         let hidden = segment.hits.hidden(*row_group, &self.view).unwrap_or_default();
         let rows = reader.read(*row_group, &self.chunk_tombstones.schema.columns, &breathe).await?;
@@ -317,8 +317,9 @@ fn rows_in_memory<D: Disk>(
     floor: Option<Ts>,
 ) -> Result<Vec<VersionedRows>, ArrowError> {
     let (tombstones, schema, time) = (&state.replica.state().tombstones, &state.schema, state.sort.time);
+    let skipped = Cell::new(0);
     let reading =
-        MemtableRead { view, columns: &[], bounds: &[], sought: None, skipped: Cell::new(0), tombstones, schema, time };
+        MemtableRead { view, columns: &[], bounds: &[], sought: None, skipped, tombstones, early: &[], schema, time };
     let mut rows = match &state.frozen {
         Some(frozen) => frozen.contents.committed_above(floor, &reading, |transaction| frozen.outcome(transaction))?,
         None => Vec::new(),

@@ -2,6 +2,7 @@
 //! rows, and the segment keeps them. A look-up of a few rows tests only those.
 
 use std::ops::Range;
+use std::rc::Rc;
 use std::sync::Arc;
 
 use arrow::array::BooleanArray;
@@ -14,9 +15,10 @@ use super::live_segment::LiveSegment;
 use crate::disk::DiskFile;
 use crate::error::{EngineError, flaw};
 use crate::pace::breathe;
+use crate::replica::planted::{EngineBug, is_planted};
 use crate::segment::{RowGroupRows, SegmentReader};
-use crate::tombstone::{CandidateRows, RowOrigin, RowTombstone};
-use crate::tombstone_list::{ListedTombstone, LsnSpan, RowsHit, TombstoneList};
+use crate::tombstone::{CandidateRow, CandidateRows, RowOrigin, RowTombstone};
+use crate::tombstone_list::{ListedTombstone, LsnSpan, MatchStrategy, RowsHit, TombstoneList};
 use crate::visibility::ReaderView;
 
 /// Rows whose tombstones are searched without a pause: some 200 us.
@@ -32,6 +34,8 @@ pub struct ChunkTombstones {
     pub list: TombstoneList,
     /// LSN of the last tombstone at that time.
     pub upto: Lsn,
+    /// The reader's own tombstones that were not acknowledged at that time (R86). No segment keeps their hits.
+    pub early: Vec<ListedTombstone>,
     /// The columns that their hashes cover. A hash under another schema may miss its row.
     pub schema: Arc<TableSchema>,
     /// The column that their time ranges refer to.
@@ -39,6 +43,14 @@ pub struct ChunkTombstones {
 }
 
 impl ChunkTombstones {
+    pub fn is_empty(&self) -> bool {
+        self.upto == Lsn(0) && self.early.is_empty()
+    }
+
+    pub fn is_deleted_early(&self, row: &CandidateRow) -> bool {
+        self.early.iter().any(|(_, tombstone)| tombstone.hits(row))
+    }
+
     /// The schema with the time column alone, which is all that a tombstone without hashes needs.
     fn time_schema(&self) -> Option<TableSchema> {
         let position = self.schema.position_of(self.time?)?;
@@ -70,6 +82,44 @@ impl<F: DiskFile> LiveSegment<F> {
         let mut matching = tombstones.list.matching(span, group.rows);
         matching.singly.retain(|(_, tombstone)| self.may_hit(tombstone, group.time));
 
+        let (hits, count) = self.match_rows(reader, row_group, tombstones, matching, span).await?;
+        let hits =
+            hits.iter().filter_map(|(lsn, (tombstone, rows))| TombstoneHit::new(*lsn, tombstone, row_group, rows));
+        self.hits.add(row_group, span.upto, hits);
+        Ok(count)
+    }
+
+    /// The sorted rows of a row group that the reader's early tombstones hit; `None` without any.
+    pub async fn find_early_hits(
+        &self,
+        reader: &SegmentReader<F>,
+        row_group: usize,
+        tombstones: &ChunkTombstones,
+    ) -> Result<Option<Rc<[u32]>>, EngineError> {
+        let time = reader.row_group(row_group).time;
+        let singly: Vec<ListedTombstone> =
+            tombstones.early.iter().filter(|(_, tombstone)| self.may_hit(tombstone, time)).cloned().collect();
+        if singly.is_empty() || is_planted(EngineBug::EarlyTombstonesMissed) {
+            return Ok(None);
+        }
+
+        let matching = MatchStrategy { singly, is_by_row: false };
+        let (hits, _) = self.match_rows(reader, row_group, tombstones, matching, LsnSpan::ALL).await?;
+        let mut rows: Vec<u32> = hits.into_values().flat_map(|(_, rows)| rows).collect();
+        rows.sort_unstable();
+        rows.dedup();
+        Ok(if rows.is_empty() { None } else { Some(rows.into()) })
+    }
+
+    /// Returns the hits of some tombstones in a row group, and the number of rows that were read.
+    async fn match_rows(
+        &self,
+        reader: &SegmentReader<F>,
+        row_group: usize,
+        tombstones: &ChunkTombstones,
+        matching: MatchStrategy,
+        span: LsnSpan,
+    ) -> Result<(RowsHit, usize), EngineError> {
         let has_only_ranges = matching.singly.iter().all(|(_, tombstone)| tombstone.rows.hashes.is_none());
         let schema = if has_only_ranges && !matching.is_by_row { tombstones.time_schema() } else { None };
         let schema = schema.as_ref().unwrap_or(&tombstones.schema);
@@ -81,10 +131,7 @@ impl<F: DiskFile> LiveSegment<F> {
             select_by_time(reader, row_group, &matching.singly, tombstones).await?
         };
         let rows = match &selected {
-            Some(selected) if selected.is_empty() => {
-                self.hits.add(row_group, span.upto, []);
-                return Ok(0);
-            }
+            Some(selected) if selected.is_empty() => return Ok((RowsHit::new(), 0)),
             Some(selected) => reader.read_ranges(row_group, columns, &ranges_of(selected), &breathe).await?,
             None => reader.read(row_group, columns, &breathe).await?,
         };
@@ -106,10 +153,7 @@ impl<F: DiskFile> LiveSegment<F> {
             tombstones.list.hits_by_row(span, step, origin, &mut hits).map_err(flaw)?;
             breathe().await;
         }
-        let hits =
-            hits.iter().filter_map(|(lsn, (tombstone, rows))| TombstoneHit::new(*lsn, tombstone, row_group, rows));
-        self.hits.add(row_group, span.upto, hits);
-        Ok(count)
+        Ok((hits, count))
     }
 
     /// The tombstones that were not matched with a row group yet; `None` if none of them can hit it.
@@ -130,7 +174,12 @@ impl<F: DiskFile> LiveSegment<F> {
         None
     }
 
-    /// Which of a few whole rows no tombstone of the span hides from the reader.
+    /// Whether an early tombstone of the reader may hit a row group.
+    pub fn may_be_hit_early(&self, reader: &SegmentReader<F>, row_group: usize, tombstones: &ChunkTombstones) -> bool {
+        tombstones.early.iter().any(|(_, tombstone)| self.may_hit(tombstone, reader.row_group(row_group).time))
+    }
+
+    /// Which of a few whole rows neither a tombstone of the span nor an early one hides from the reader.
     pub fn left_of(
         &self,
         rows: &RowGroupRows,
@@ -140,7 +189,8 @@ impl<F: DiskFile> LiveSegment<F> {
         let mut candidates = CandidateRows::try_new(&rows.batch, &tombstones.schema, tombstones.time).map_err(flaw)?;
         let is_left = |row: usize| {
             let row = candidates.row(row, self.origin(rows, row)).map_err(flaw)?;
-            Ok(Some(!tombstones.list.hitting(&row, span).iter().any(|tombstone| tombstone.is_seen(view))))
+            let is_deleted = tombstones.list.hitting(&row, span).iter().any(|tombstone| tombstone.is_seen(view));
+            Ok(Some(!is_deleted && !tombstones.is_deleted_early(&row)))
         };
         (0..rows.batch.num_rows()).map(is_left).collect()
     }

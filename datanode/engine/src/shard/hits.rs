@@ -189,7 +189,7 @@ impl GroupHits {
     }
 }
 
-fn united(rows: &[u32], more: &[u32]) -> Rc<[u32]> {
+pub(super) fn united(rows: &[u32], more: &[u32]) -> Rc<[u32]> {
     let mut all = [rows, more].concat();
     // The stable sort merges two sorted runs in one pass.
     all.sort();

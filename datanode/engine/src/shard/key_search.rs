@@ -109,7 +109,8 @@ impl<D: Disk> Shard<D> {
             chunk = self.searchable(search)?;
         }
         let matches = inner.counting(&chunk, |state| state.find_keys_in_memory(search, keys)).map_err(flaw)?;
-        let (bytes, tombstones) = (matches.rows.iter().map(batch_bytes).sum(), chunk.state.borrow().chunk_tombstones());
+        let bytes = matches.rows.iter().map(batch_bytes).sum();
+        let tombstones = chunk.state.borrow().tombstones_for(&search.view);
         let stored =
             SegmentSearch { inner, chunk: &chunk, search, keys, tombstones, matches, bytes, has_deleted: false };
         let timeout = async { executor::sleep(search.duration_max).await };
@@ -157,20 +158,37 @@ impl<D: Disk> ChunkState<D> {
             sought: None,
             skipped: Cell::new(0),
             tombstones: &self.replica.state().tombstones,
+            early: &self.pending.early.tombstones(&search.view),
             schema: &self.schema,
             time: self.sort.time,
         };
-        let mut found = MemoryMatches { has_unseen: self.has_pending(keys)?, ..MemoryMatches::default() };
+        let mut found = MemoryMatches { has_unseen: self.has_pending(keys, &search.view)?, ..MemoryMatches::default() };
         if let Some(frozen) = &self.frozen {
             frozen.contents.find_keys(keys, &reading, |transaction| frozen.outcome(transaction), &mut found)?;
         }
         self.memtable.contents().find_keys(keys, &reading, |_| IntentOutcome::Undecided, &mut found)?;
+        if let Some(rows) = self.find_early_keys(keys, &search.view)? {
+            found.rows.push(rows.project(reading.columns)?);
+        }
         Ok(KeyMatches { rows: found.rows, has_unseen: found.has_unseen, is_partial: false, rows_scanned: found.tested })
     }
 
-    /// Whether an unacknowledged record may have one of the keys. Its gateway may have released the locks already.
-    fn has_pending(&self, keys: &SoughtKeys) -> Result<bool, ArrowError> {
-        for rows in self.pending.batches() {
+    /// The rows with these keys among the reader's early writes (R86).
+    fn find_early_keys(&self, keys: &SoughtKeys, view: &ReaderView) -> Result<Option<RecordBatch>, ArrowError> {
+        let Some(rows) = self.pending.early.rows(view, &self.schema, self.sort.time)? else { return Ok(None) };
+
+        let fingerprints = fingerprints_at(&rows, &self.schema, &keys.positions)?;
+        let is_sought: Vec<bool> = fingerprints.iter().map(|key| keys.fingerprints.contains(key)).collect();
+        if !is_sought.contains(&true) {
+            return Ok(None);
+        }
+        filter_record_batch(&rows, &BooleanArray::from(is_sought)).map(Some)
+    }
+
+    /// Whether an unacknowledged record that the reader misses may have one of the keys. Its gateway may have released
+    /// the locks already.
+    fn has_pending(&self, keys: &SoughtKeys, view: &ReaderView) -> Result<bool, ArrowError> {
+        for (_, rows) in self.pending.batches().filter(|(lsn, _)| !self.pending.early.is_seen(*lsn, view)) {
             let Some(rows) = rows else { return Ok(true) };
             let times = keys.time_position().map(|time| numbers_of_times(rows.column(time))).transpose()?;
             if keys.may_lie_in(times.and_then(|times| min(&times).zip(max(&times))))
@@ -219,12 +237,7 @@ impl<D: Disk> SegmentSearch<'_, D> {
                 break;
             }
             if reader.may_have_key(row_group, &keys.columns, points).await? {
-                self.search_row_group(&OpenRowGroup {
-                    reader: Rc::clone(&reader),
-                    row_group,
-                    segment: Rc::clone(&segment),
-                })
-                .await?;
+                self.search_row_group(&OpenRowGroup::new(&reader, &segment, row_group)).await?;
             }
             breathe().await;
         }
@@ -232,7 +245,7 @@ impl<D: Disk> SegmentSearch<'_, D> {
     }
 
     async fn search_row_group(&mut self, group: &OpenRowGroup<D>) -> Result<(), Rejection> {
-        let OpenRowGroup { ref reader, row_group, ref segment } = *group;
+        let OpenRowGroup { ref reader, row_group, ref segment, .. } = *group;
         let (view, row_count) = (&self.search.view, reader.row_group(row_group).rows);
         let scan = group.scan(&self.tombstones.schema, &[], view, &self.inner.scan_cache);
         // The old versions of a row that is updated all the time fill whole row groups.
@@ -262,9 +275,9 @@ impl<D: Disk> SegmentSearch<'_, D> {
     }
 
     async fn add_visible(&mut self, group: &OpenRowGroup<D>, rows: &[usize]) -> Result<(), EngineError> {
-        let (ChunkTombstones { list, upto, schema, time }, view) = (&self.tombstones, &self.search.view);
+        let (ChunkTombstones { list, upto, schema, time, .. }, view) = (&self.tombstones, &self.search.view);
         // Tombstones name rows by all their columns.
-        let has_tombstones = *upto > Lsn(0);
+        let has_tombstones = !self.tombstones.is_empty();
         let is_whole = has_tombstones || self.search.wants_whole_rows;
         let columns = if is_whole { &schema.columns } else { &self.keys.columns };
         let ranges: Vec<_> =
@@ -275,12 +288,14 @@ impl<D: Disk> SegmentSearch<'_, D> {
         let (seen_upto, mut is_visible) = (group.segment.seen_upto(view), Vec::with_capacity(rows.len()));
         for row in 0..rows.len() {
             let mut tombstones = Vec::new();
+            let mut is_deleted = false;
             if let Some(candidates) = &mut candidates {
                 let candidate = candidates.row(row, group.segment.origin(&read, row)).map_err(flaw)?;
                 tombstones = list.hitting(&candidate, LsnSpan { after: Lsn(0), upto: *upto });
+                is_deleted = self.tombstones.is_deleted_early(&candidate);
             }
             let is_seen = seen_upto.zip(read.commits.as_ref()).is_none_or(|(upto, commits)| commits.get(row) <= upto);
-            let is_deleted = tombstones.iter().any(|tombstone| tombstone.is_seen(view));
+            is_deleted |= tombstones.iter().any(|tombstone| tombstone.is_seen(view));
             self.has_deleted |= is_deleted;
             self.matches.has_unseen |= !is_deleted && (!is_seen || !tombstones.is_empty());
             is_visible.push(is_seen && !is_deleted);

@@ -81,7 +81,7 @@ impl<D: Disk> ChunkState<D> {
     fn newest_time(&self, position: usize) -> i64 {
         let segments = self.segments.iter().filter(|_| !is_planted(EngineBug::StoredTimesForgotten));
         let stored = segments.map(|segment| segment.stored.time.map_or(i64::MAX, |(_, max)| max));
-        let pending = self.pending.batches().map(|rows| {
+        let pending = self.pending.batches().map(|(_, rows)| {
             let times = rows.and_then(|rows| numbers_of_times(rows.column(position)).ok());
             times.map_or(i64::MAX, |times| max(&times).unwrap_or(i64::MIN))
         });

@@ -1,10 +1,13 @@
 //! A row group of an open segment, as scans use it.
 
+use std::cell::OnceCell;
 use std::rc::Rc;
 
 use meridian_proto::ColumnId;
 use meridian_proto::schema::TableSchema;
 
+use super::hidden::ChunkTombstones;
+use super::hits::united;
 use super::live_segment::LiveSegment;
 use crate::disk::{Disk, DiskFile};
 use crate::error::EngineError;
@@ -20,9 +23,15 @@ pub(super) struct OpenRowGroup<D: Disk> {
     pub row_group: usize,
     /// Keeps the file from being deleted.
     pub segment: Rc<LiveSegment<D::File>>,
+    /// The rows that the reader's early tombstones hit, from [`Self::find_hits`] on.
+    deleted_early: OnceCell<Option<Rc<[u32]>>>,
 }
 
 impl<D: Disk> OpenRowGroup<D> {
+    pub fn new(reader: &Rc<SegmentReader<D::File>>, segment: &Rc<LiveSegment<D::File>>, row_group: usize) -> Self {
+        Self { reader: Rc::clone(reader), row_group, segment: Rc::clone(segment), deleted_early: OnceCell::new() }
+    }
+
     /// The row groups of a segment that may have visible rows within the bounds.
     pub fn all(
         reader: &Rc<SegmentReader<D::File>>,
@@ -38,8 +47,7 @@ impl<D: Disk> OpenRowGroup<D> {
         if let Some(upto) = segment.seen_upto(view) {
             row_groups.retain(|at| reader.row_group(*at).commits.is_none_or(|(min, _)| min <= upto));
         }
-        let group = |row_group| Self { reader: Rc::clone(reader), row_group, segment: Rc::clone(segment) };
-        row_groups.into_iter().map(group).collect()
+        row_groups.into_iter().map(|row_group| Self::new(reader, segment, row_group)).collect()
     }
 
     /// Leaves out the row groups whose filters have none of the sought values.
@@ -61,6 +69,15 @@ impl<D: Disk> OpenRowGroup<D> {
         Ok(left)
     }
 
+    /// Finds the deleted rows that [`Self::scan`] is to hide. Returns the number of rows that were read for the segment.
+    pub async fn find_hits(&self, tombstones: &ChunkTombstones) -> Result<usize, EngineError> {
+        if !tombstones.early.is_empty() && self.deleted_early.get().is_none() {
+            let rows = Box::pin(self.segment.find_early_hits(&self.reader, self.row_group, tombstones)).await?;
+            self.deleted_early.get_or_init(|| rows);
+        }
+        self.segment.find_hits_in(&self.reader, self.row_group, tombstones).await
+    }
+
     pub fn scan<'a>(
         &'a self,
         schema: &'a TableSchema,
@@ -74,8 +91,16 @@ impl<D: Disk> OpenRowGroup<D> {
             schema,
             bounds,
             seen_upto: self.segment.seen_upto(view),
-            hidden: self.segment.hits.hidden(self.row_group, view),
+            hidden: self.hidden(view),
             cache,
+        }
+    }
+
+    fn hidden(&self, view: &ReaderView) -> Option<Rc<[u32]>> {
+        let listed = self.segment.hits.hidden(self.row_group, view);
+        match (listed, self.deleted_early.get().cloned().flatten()) {
+            (Some(listed), Some(early)) => Some(united(&listed, &early)),
+            (listed, early) => listed.or(early),
         }
     }
 }

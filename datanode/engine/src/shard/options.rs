@@ -135,6 +135,8 @@ pub struct WriteAck {
     /// The chunk's `max_read`, for the commit timestamp of the transaction (R4).
     pub max_read: Ts,
     pub row_count: u64,
+    /// Whether the answer precedes the sync, so that the write intent must be confirmed (R86).
+    pub is_early: bool,
 }
 
 /// The result of a shard's recovery.

@@ -7,8 +7,9 @@ use arrow::array::RecordBatch;
 use futures::channel::oneshot;
 use meridian_proto::{Lsn, Rejection};
 
+use super::early::EarlyWrites;
 use crate::record::{LocalRecord, LogRecord, RecordBody};
-use crate::replica::ReplicaReply;
+use crate::replica::{ReplicaReply, ReplicaWrite};
 
 pub type AckWaiter = oneshot::Sender<Result<(), Rejection>>;
 
@@ -27,6 +28,7 @@ pub struct PendingRecords {
     tombstones: BTreeMap<Lsn, usize>,
     tombstone_bytes: usize,
     waiters: BTreeMap<Lsn, Vec<AckWaiter>>,
+    pub early: EarlyWrites,
 }
 
 /// The oldest log files with records of a chunk that no manifest covers. Files are released oldest first.
@@ -73,6 +75,7 @@ impl PendingRecords {
     }
 
     pub fn reject_after(&mut self, lsn: Lsn, rejection: &Rejection) {
+        self.early.drop_guards_after(lsn);
         for waiter in self.waiters.split_off(&lsn.next()).into_values().flatten() {
             let _ = waiter.send(Err(rejection.clone()));
         }
@@ -93,6 +96,7 @@ impl PendingRecords {
     }
 
     pub fn take_rows(&mut self, lsn: Lsn) -> Option<(RecordBatch, usize)> {
+        self.early.remove(lsn);
         self.tombstone_bytes -= self.tombstones.remove(&lsn).unwrap_or(0);
 
         let (batch, bytes) = self.rows.remove(&lsn)?;
@@ -101,11 +105,20 @@ impl PendingRecords {
     }
 
     /// The rows of each record; `None` for rows that this replica has not decoded.
-    pub fn batches(&self) -> impl Iterator<Item = Option<&RecordBatch>> {
-        self.rows.values().map(|(batch, _)| batch.as_ref())
+    pub fn batches(&self) -> impl DoubleEndedIterator<Item = (Lsn, Option<&RecordBatch>)> {
+        self.rows.iter().map(|(lsn, (batch, _))| (*lsn, batch.as_ref()))
+    }
+
+    /// Shows the write that was appended last to the readers of its transaction (R86). Returns its position.
+    pub fn note_early(&mut self, write: &ReplicaWrite) -> Lsn {
+        let (lsn, rows) = self.batches().next_back().expect("the write was just appended");
+        let rows = rows.expect("a primary has decoded the rows that it appends").clone();
+        self.early.add(lsn, write, rows);
+        lsn
     }
 
     pub fn drop_rows_after(&mut self, lsn: Lsn) {
+        self.early.remove_after(lsn);
         self.bytes -= self.rows.split_off(&lsn.next()).values().map(|(_, bytes)| bytes).sum::<usize>();
         self.tombstone_bytes -= self.tombstones.split_off(&lsn.next()).values().sum::<usize>();
     }

@@ -32,6 +32,7 @@ use crate::pace::breathe;
 use crate::scan::{BATCH_ROWS_MAX, ScanSpec, ScanStatistics, ValueBound, paced_batch_rows};
 use crate::statistics::FactAnswers;
 use crate::strategies::{EncodedRows, MemoryRequest, ReadStrategy, RowGroupScan, ScanCache, SeriesPredicate};
+use crate::tombstone_list::LsnSpan;
 use crate::visibility::ReaderView;
 
 /// Batches with fewer rows are joined with the next ones.
@@ -111,7 +112,7 @@ impl<D: Disk> ScanStream<D> {
         let columns = columns.ok_or_else(|| Rejection::Protocol("a scan of a column that is not there".to_owned()))?;
         let fields: Vec<_> =
             columns.iter().map(|column| column.sql_type.field(&column.name, !column.not_null)).collect();
-        let tombstones = state.chunk_tombstones();
+        let tombstones = state.tombstones_for(&view);
         let (seen, unseen): (Vec<_>, Vec<_>) = state.segments.iter().cloned().partition(|segment| {
             segment.may_be_seen(&view)
                 && !segment.is_outside(&scan.bounds, &schema, state.sort.time)
@@ -379,7 +380,7 @@ impl<D: Disk> ScanStream<D> {
         let (stored, Some(facts)) = (&segment.stored, &mut self.facts) else { return false };
         let is_whole = self.bounds.is_empty()
             && self.any_of.is_empty()
-            && self.tombstones.list.is_empty()
+            && self.tombstones.is_empty()
             && stored.commits.is_some_and(|(_, max)| self.view.sees(Ts(max)));
         let listed = ListedSegment { stored, time: self.tombstones.time };
         let is_answered = stored.is_object() && is_whole && facts.add(&listed, &self.schema.columns);
@@ -412,8 +413,11 @@ impl<D: Disk> ScanStream<D> {
     /// Reads the sought rows of a row group that new tombstones may have hit, if they are few. False: nothing was read.
     async fn look_up(&mut self, group: &OpenRowGroup<D>) -> Result<bool, Rejection> {
         let Some(sought) = &self.sought else { return Ok(false) };
-        let Some(span) = group.segment.unmatched(&group.reader, group.row_group, &self.tombstones) else {
-            return Ok(false);
+        let OpenRowGroup { reader, row_group, segment, .. } = group;
+        let span = match segment.unmatched(reader, *row_group, &self.tombstones) {
+            Some(span) => span,
+            None if segment.may_be_hit_early(reader, *row_group, &self.tombstones) => LsnSpan::NONE,
+            None => return Ok(false),
         };
         let scan = group.scan(&self.schema, &self.bounds, &self.view, &self.cache);
         let rows_max = TESTED_ROWS_MAX + 2 * sought.longest().values.len();
@@ -436,7 +440,7 @@ impl<D: Disk> ScanStream<D> {
         if self.look_up(group).await? {
             return Ok(());
         }
-        let matched = group.segment.find_hits_in(&group.reader, group.row_group, &self.tombstones).await?;
+        let matched = group.find_hits(&self.tombstones).await?;
         self.statistics.rows_scanned += if self.sought.is_some() { matched as u64 } else { 0 };
         let scan = group.scan(&self.schema, &self.bounds, &self.view, &self.cache);
         // R30: a run is answered for as a whole only if this chunk knows its commit, not if only this reader does.

@@ -3,6 +3,7 @@
 mod compaction;
 mod compression;
 mod corpora;
+mod early_answers;
 mod erasures;
 mod tombstones;
 mod invalidations;

@@ -1,17 +1,19 @@
 //! A write: check for a duplicate or a rejection, wait for memory, decode the rows, encode them for the log, append.
 
+use std::any::Any;
 use std::rc::Rc;
 
 use arrow::array::RecordBatch;
-use meridian_proto::Rejection;
 use meridian_proto::release::ClusterVersion;
 use meridian_proto::row_hash::numbers_of_times;
 use meridian_proto::rows::decode_rows;
 use meridian_proto::sqlstate::PROGRAM_LIMIT_EXCEEDED;
 use meridian_proto::time_cover::TimeCover;
+use meridian_proto::{ChunkId, Epoch, Lsn, Rejection, TransactionId, Ts};
 
 use super::Shard;
 use super::chunk::{ChunkState, ShardChunk};
+use super::early::AnswerTiming;
 use super::options::WriteAck;
 use super::pending::StartedRequest;
 use super::space::read_only;
@@ -27,6 +29,8 @@ const WRITE_BYTES_MAX: usize = 64 << 20;
 pub struct AppendedWrite<D: Disk> {
     chunk: Rc<ShardChunk<D>>,
     started: StartedRequest<WriteAnswer>,
+    /// The record's position, if its transaction can read it before the sync.
+    early: Option<Lsn>,
 }
 
 impl<D: Disk> Shard<D> {
@@ -85,7 +89,40 @@ impl<D: Disk> Shard<D> {
 
         let version = self.inner().cluster_version.get();
         let started = self.inner().start(&chunk, |state| state.write(write, kept_columns, version))?;
-        Ok(AppendedWrite { chunk, started })
+        Ok(AppendedWrite { chunk, started, early: None })
+    }
+
+    /// Like [`Self::append_now`], for a caller that can take its answer before the sync (R86).
+    pub fn append_early(&self, write: &ReplicaWrite, kept_columns: &[u32]) -> Result<AppendedWrite<D>, Rejection> {
+        let inner = self.inner();
+        let timing = inner.chunk(write.chunk)?.state.borrow().pending.early.pick_timing(write);
+        if timing == AnswerTiming::AfterSync || self.has_write(write)? {
+            return self.append_now(write, kept_columns);
+        }
+
+        inner.commits.is_deferring.set(timing == AnswerTiming::EarlyAndDeferred);
+        let appended = self.append_now(write, kept_columns);
+        inner.commits.is_deferring.set(false);
+
+        let appended = appended?;
+        let lsn = appended.chunk.state.borrow_mut().pending.note_early(write);
+        Ok(AppendedWrite { early: Some(lsn), ..appended })
+    }
+
+    /// Waits until a write intent is acknowledged, and returns `max_read`. Rejects an intent with fewer write batches.
+    pub async fn confirm_intent(
+        &self,
+        chunk: ChunkId,
+        epoch: Epoch,
+        transaction: TransactionId,
+        batch_count: u32,
+    ) -> Result<Ts, Rejection> {
+        let inner = self.inner();
+        let chunk = inner.chunk(chunk)?;
+        inner.start(&chunk, |state| state.replica.confirm_intent(epoch, transaction, batch_count))?.finish().await?;
+
+        // R4: read only now, when the intent is visible.
+        Ok(chunk.state.borrow().replica.max_read())
     }
 }
 
@@ -95,12 +132,26 @@ impl<D: Disk> AppendedWrite<D> {
         self.started.answer.row_count
     }
 
+    #[must_use]
+    pub fn is_early(&self) -> bool {
+        self.early.is_some()
+    }
+
+    /// The answer to an early write. The shard keeps `guard` for as long as [`Self::acknowledged`] would wait.
+    #[must_use]
+    pub fn answer_early(self, guard: Box<dyn Any>) -> WriteAck {
+        let lsn = self.early.expect("only an early write is answered before its sync");
+        let mut state = self.chunk.state.borrow_mut();
+        state.pending.early.keep(lsn, guard);
+        WriteAck { commit: None, max_read: state.replica.max_read(), row_count: self.row_count(), is_early: true }
+    }
+
     pub async fn acknowledged(self) -> Result<WriteAck, Rejection> {
         let WriteAnswer { commit, row_count } = self.started.finish().await?;
         // R4: read only now, when the intent is visible. An earlier reader has raised the value, a later one finds the
         // intent.
         let max_read = self.chunk.state.borrow().replica.max_read();
-        Ok(WriteAck { commit, max_read, row_count })
+        Ok(WriteAck { commit, max_read, row_count, is_early: false })
     }
 }
 

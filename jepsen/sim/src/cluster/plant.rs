@@ -80,6 +80,10 @@ plants! {
     CarriedOutcomeTakenForLogged,
     /// R65: a request to commit releases its locks when it arrives.
     LocksEndBeforeDecision,
+    /// R86: a write intent is confirmed although a failover or a full disk has taken some of its write batches.
+    LostBatchesConfirmed,
+    /// R86: the commit timestamp ignores what a chunk has served between an early answer and its sync.
+    ConfirmationIgnoresReads,
 }
 
 impl ClusterBug {
@@ -111,6 +115,7 @@ impl ClusterBug {
             Self::CollectedVersionRead => EngineBug::HorizonIgnored,
             Self::WalOrderAmongReplicas => EngineBug::WalOrderAmongReplicas,
             Self::IntentFloorRises => EngineBug::IntentFloorRises,
+            Self::LostBatchesConfirmed => EngineBug::LostBatchesConfirmed,
             _ => return None,
         })
     }

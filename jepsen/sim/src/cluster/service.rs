@@ -114,16 +114,56 @@ impl SimNode {
         grant: Option<u64>,
     ) -> Result<(Option<Ts>, Ts), Rejection> {
         let write = ReplicaWrite { epoch: route.epoch, ..write };
+        self.log_seen_outcomes(route, &write).await?;
+        let answer = self.serve(route, |chunk| self.append(chunk, write, row, grant)).await?;
+        self.step(route.chunk, |chunk| Ok(ReplicaReply::Done((answer.commit, chunk.replica.max_read())))).await
+    }
+
+    /// Answers a write intent as soon as it is appended, with `max_read` (R86).
+    pub async fn write_early(
+        self: Rc<Self>,
+        route: SimRoute,
+        write: ReplicaWrite,
+        row: Option<SimRow>,
+        grant: Option<u64>,
+    ) -> Result<Ts, Rejection> {
+        let write = ReplicaWrite { epoch: route.epoch, ..write };
+        self.log_seen_outcomes(route, &write).await?;
+        let append = |chunk: &mut SimChunk| {
+            self.append(chunk, write, row, grant)?;
+            Ok(ReplicaReply::Done(chunk.replica.max_read()))
+        };
+        self.serve(route, append).await
+    }
+
+    /// Returns `max_read` once all write batches of an intent are acknowledged (R86).
+    pub async fn confirm(
+        self: Rc<Self>,
+        route: SimRoute,
+        transaction: TransactionId,
+        batch_count: u32,
+        grant: Option<u64>,
+    ) -> Result<Ts, Rejection> {
+        self.serve(route, |chunk| chunk.replica.confirm_intent(route.epoch, transaction, batch_count)).await?;
+        let check_lock = |chunk: &mut SimChunk| {
+            if grant.is_some() && chunk.locks.grants.get(&transaction) != grant.as_ref() {
+                return Err(Rejection::Aborted("the lock was lost".to_owned()));
+            }
+            Ok(ReplicaReply::Done(chunk.replica.max_read()))
+        };
+        self.step(route.chunk, check_lock).await
+    }
+
+    async fn log_seen_outcomes(self: &Rc<Self>, route: SimRoute, write: &ReplicaWrite) -> Result<(), Rejection> {
         let lacks_outcomes =
-            self.serve(route, |chunk| Ok(ReplicaReply::Done(chunk.replica.lacks_outcomes_for(&write)))).await?;
+            self.serve(route, |chunk| Ok(ReplicaReply::Done(chunk.replica.lacks_outcomes_for(write)))).await?;
         if lacks_outcomes && !self.cluster().has(ClusterBug::OutcomeNotLogged) {
             // R19: every replica must know the commits that the tombstone saw before it applies the tombstone.
             for (transaction, commit) in self.begin_read(route, write.snapshot, None).await?.0.resolved {
                 self.resolve(route, transaction, Some(commit)).await?;
             }
         }
-        let answer = self.serve(route, |chunk| self.append(chunk, write, row, grant)).await?;
-        self.step(route.chunk, |chunk| Ok(ReplicaReply::Done((answer.commit, chunk.replica.max_read())))).await
+        Ok(())
     }
 
     pub fn append(

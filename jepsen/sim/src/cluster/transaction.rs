@@ -1,5 +1,6 @@
 //! A client's transaction, run around the product's coordinator core.
 
+use std::collections::BTreeMap;
 use std::rc::Rc;
 use std::sync::Arc;
 
@@ -44,6 +45,10 @@ pub struct SimTransaction {
     definition: Option<SimRow>,
     command: CommandId,
     has_failed: bool,
+    /// Whether write batches are answered before their sync, as those of a routine (R86).
+    pub allows_early_answers: bool,
+    /// The chunks that have given such answers, each with the proof of the lock there.
+    unconfirmed: BTreeMap<ChunkId, Option<u64>>,
 }
 
 /// A statement that has read what it needs, and has not written yet.
@@ -57,7 +62,17 @@ impl SimGateway {
     pub fn begin(self: &Rc<Self>) -> SimTransaction {
         let (gateway, id, core) = (Rc::clone(self), self.next_identity(), CommitCoordinator::default());
         self.running.borrow_mut().insert(id);
-        SimTransaction { gateway, id, core, only: None, definition: None, command: CommandId(0), has_failed: false }
+        SimTransaction {
+            gateway,
+            id,
+            core,
+            only: None,
+            definition: None,
+            command: CommandId(0),
+            has_failed: false,
+            allows_early_answers: false,
+            unconfirmed: BTreeMap::new(),
+        }
     }
 
     /// Runs a statement as a transaction of one phase; true if it is known to have committed.
@@ -139,6 +154,16 @@ impl SimTransaction {
 
     async fn send(&mut self, BufferedWrite { mut write, row, grant }: BufferedWrite) -> Result<(), Rejection> {
         let (cluster, chunk) = (self.gateway.cluster(), write.chunk);
+        if self.allows_early_answers {
+            let first = write.clone();
+            let send_early = async move |node: Rc<SimNode>, route| node.write_early(route, first, row, grant).await;
+            if let Ok(max_read) = self.gateway.member.ask(chunk, send_early).await {
+                self.core.note_acknowledged(max_read);
+                self.unconfirmed.insert(chunk, grant);
+                return Ok(());
+            }
+        }
+
         let send =
             |write: ReplicaWrite| async move |node: Rc<SimNode>, route| node.write(route, write, row, grant).await;
         if self.only.is_some() && cluster.has(ClusterBug::RepeatUnderNewIdentity) {
@@ -155,6 +180,23 @@ impl SimTransaction {
                 matches!(rejection, Rejection::Conflict(_)).then(|| cluster.count("conflicts"));
                 self.has_failed = true;
                 return Err(rejection);
+            }
+        }
+        Ok(())
+    }
+
+    /// Waits until the write batches with early answers are durable (R86).
+    pub async fn confirm(&mut self) -> Result<(), Rejection> {
+        let (cluster, id) = (self.gateway.cluster(), self.id);
+        for (chunk, grant) in std::mem::take(&mut self.unconfirmed) {
+            let batch_count = self.core.accepted_batches_of(chunk);
+            let confirm = async move |node: Rc<SimNode>, route| node.confirm(route, id, batch_count, grant).await;
+            let max_read =
+                self.gateway.call_with_retries(chunk, confirm).await.inspect_err(|_| self.has_failed = true)?;
+
+            cluster.count("confirmations");
+            if !cluster.has(ClusterBug::ConfirmationIgnoresReads) {
+                self.core.note_snapshot(max_read);
             }
         }
         Ok(())

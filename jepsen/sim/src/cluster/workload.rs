@@ -273,6 +273,7 @@ impl SimGateway {
         if network.below(10) == 0 {
             transaction.define();
         }
+        transaction.allows_early_answers = network.below(3) == 0;
         let mut chunks = self.cluster().catalog().active();
         chunks.rotate_left(network.below(CHUNKS as u64) as usize);
         let mut is_well = true;
@@ -282,6 +283,7 @@ impl SimGateway {
                 is_well = is_well && transaction.run(chunk, statement).await.is_ok();
             }
         }
+        is_well = is_well && transaction.confirm().await.is_ok();
         self.think().await;
         if network.below(8) == 0 {
             // The coordinator is lost between the commit record and its messages to the participants.

@@ -32,6 +32,8 @@ struct Transaction {
     definition: ModelSchema,
     command: CommandId,
     max_read: Ts,
+    /// Whether write batches may be answered before their sync, as those of a routine (R86).
+    allows_early_answers: bool,
     /// The first command after the savepoint, and the number of changes before it.
     savepoint: Option<(CommandId, usize)>,
 }
@@ -54,7 +56,9 @@ impl ModelWorld {
         let is_single = record_chunk == chunk && self.one_in(2);
         let mode = if is_single { WriteMode::OnePhase } else { WriteMode::Intent { record_chunk } };
         let (definition, command) = (self.definition.get(), CommandId(0));
-        let mut transaction = Transaction { id, mode, definition, command, max_read: Ts(0), savepoint: None };
+        let allows_early_answers = !is_single && self.one_in(2);
+        let mut transaction =
+            Transaction { id, mode, definition, command, max_read: Ts(0), allows_early_answers, savepoint: None };
         self.open.borrow_mut().insert(
             id,
             ModelTransaction { record_chunk, changes: Vec::new(), batch_counts: BTreeMap::new(), is_ending: false },
@@ -65,7 +69,15 @@ impl ModelWorld {
             self.run_statement(primary, chunk, &mut transaction, repeatable.unwrap_or_else(|| self.snapshot())).await?;
             transaction.command.0 += 1;
             chunk = self.pick(chunks);
-            self.random_pause().await;
+            if !allows_early_answers || self.one_in(4) {
+                self.random_pause().await;
+            }
+        }
+        if allows_early_answers {
+            for (chunk, batch_count) in self.batch_counts_of(id) {
+                let confirmed = primary.confirm_intent(chunk, self.epoch(), id, batch_count).await;
+                transaction.max_read = transaction.max_read.max(confirmed.map_err(unexpected_rejection)?);
+            }
         }
         if is_single || self.batch_counts_of(id).is_empty() {
             self.end(id, None);
@@ -215,7 +227,16 @@ impl ModelWorld {
         self.with_open(transaction.id, |open| open.changes.push(change));
         let written = async {
             primary.wait_for_room(&write).await?;
-            primary.append_now(&write, &kept_columns)?.acknowledged().await
+            if !transaction.allows_early_answers {
+                return primary.append_now(&write, &kept_columns)?.acknowledged().await;
+            }
+
+            let appended = primary.append_early(&write, &kept_columns)?;
+            if !appended.is_early() {
+                return appended.acknowledged().await;
+            }
+            self.count(ModelActivity::EarlyAnswer);
+            Ok(appended.answer_early(Box::new(())))
         };
         match written.await {
             Ok(written) if written.commit.is_some() => self.end(transaction.id, written.commit),

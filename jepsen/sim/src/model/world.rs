@@ -45,6 +45,8 @@ pub enum ModelActivity {
     /// A commit record has followed its chunk's last write in one sync.
     SharedSync,
     SharedSyncOfTwoChunks,
+    /// A write batch was answered before its sync.
+    EarlyAnswer,
     /// A reader has taken a commit from the primary's memory, before the chunk had logged it.
     DeferredOutcomeRead,
     /// The filter of an index has spared a look-up a row group.

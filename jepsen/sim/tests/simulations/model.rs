@@ -50,6 +50,7 @@ fn check(seeds: &SeedRange) {
             FilteredRowGroup,
             ChangedIndexes,
             SharedSync,
+            EarlyAnswer,
             DeferredOutcomeRead,
         ]) {
             assert!(all.contains_key(&activity), "no {activity:?} in {all:?}");
@@ -75,6 +76,13 @@ fn a_statement_that_breaks_a_rule_of_tombstones_loses_rows_of_the_model() {
 #[test]
 fn a_read_by_key_that_passes_a_tombstone_finds_too_many_rows() {
     let mut failures = (0..100).filter_map(|seed| run_with_statement_bug(seed, StatementBug::AllColumnsKept).err());
+    assert!(failures.any(|what| what.contains("too many")));
+}
+
+#[test]
+#[cfg(debug_assertions)]
+fn a_scan_that_misses_its_early_tombstones_finds_too_many_rows() {
+    let mut failures = (0..100).filter_map(|seed| run(seed, Some(EngineBug::EarlyTombstonesMissed)).err());
     assert!(failures.any(|what| what.contains("too many")));
 }
 

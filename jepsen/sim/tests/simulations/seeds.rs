@@ -10,12 +10,13 @@ use jepsen_sim::seeds::{SeedRange, again, planted};
 const SEEDS_MOST: u64 = 1000;
 const PLANT_SEEDS: u64 = 2000;
 /// Events that must happen in every fifth run on average, or the runs prove too little.
-const EVENTS: [&str; 20] = [
+const EVENTS: [&str; 21] = [
     "abandoned intents",
     "aborts",
     "commits",
     "commits of several chunks in one sync",
     "commits with buffered writes",
+    "confirmations",
     "conflicts",
     "copies",
     "crashes",

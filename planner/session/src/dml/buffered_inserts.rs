@@ -66,7 +66,7 @@ impl DmlExecutor<'_> {
     pub(crate) async fn flush_changes(&mut self) -> Result<(), SqlError> {
         let writes = self.session.transaction.as_mut().and_then(|open| open.writes_mut().as_mut());
         if let Some(writes) = writes.filter(|writes| writes.has_buffered_changes()) {
-            writes.wait_durable().await?;
+            writes.wait_for_answers().await?;
         }
         Ok(())
     }

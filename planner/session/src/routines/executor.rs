@@ -332,7 +332,9 @@ impl<'s> RoutineExecutor<'s> {
             session.gateway.activity.note(session.pid, ClientActivity::hide_strings);
         }
         check_nested(statement, session.is_reader())?;
-        if !changes_rows(statement) && !matches!(statement, Statement::Query(_) | Statement::LockingQuery(_)) {
+        let touches_only_rows =
+            changes_rows(statement) || matches!(statement, Statement::Query(_) | Statement::LockingQuery(_));
+        if !touches_only_rows {
             session.routine_state.cache.invalidate();
             session.evaluation.note_irreversible();
         }
@@ -347,9 +349,12 @@ impl<'s> RoutineExecutor<'s> {
             && open.inserts().buffer.is_none()
         {
             if let Some(writes) = open.writes_mut() {
-                writes.wait_durable().await?;
+                writes.wait_for_answers().await?;
             }
             self.sees_callers_rows = true;
+        }
+        if let Some(writes) = session.open_writes() {
+            writes.allow_early_answers();
         }
         let cancel = session.routine_state.cancel();
         let variables = if statement.takes_variables() { variables } else { &VariableValues::default() };

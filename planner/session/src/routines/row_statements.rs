@@ -107,8 +107,8 @@ impl Session {
 
     async fn make_writes_visible(&mut self) -> Result<(), SqlError> {
         self.dml().flush_inserts().await?;
-        if let Some(writes) = self.transaction.as_mut().and_then(|open| open.writes_mut().as_mut()) {
-            writes.wait_durable().await?;
+        if let Some(writes) = self.open_writes() {
+            writes.wait_for_answers().await?;
         }
         Ok(())
     }

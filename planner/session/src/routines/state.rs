@@ -2,12 +2,14 @@
 
 use std::sync::atomic::Ordering;
 
+use meridian_cluster::Transaction;
 use meridian_planner_base::error::SqlError;
 use meridian_planner_base::outcome::StatementOutcome;
 use meridian_planner_catalog::statement_catalog::NamedTables;
 use meridian_planner_logical::functions::session::clock_us;
 use meridian_planner_syntax::statement::Statement;
 use meridian_planner_syntax::statements::writes::has_write;
+use meridian_proto::Rejection;
 use meridian_proto::sqlstate::STATEMENT_TOO_COMPLEX;
 use tokio_util::sync::CancellationToken;
 
@@ -80,7 +82,10 @@ impl Session {
     }
 
     /// Ends the transaction that was opened for the statement's routines.
-    pub(crate) async fn end_statement<T>(&mut self, result: Result<T, SqlError>) -> Result<T, SqlError> {
+    pub(crate) async fn end_statement<T>(&mut self, mut result: Result<T, SqlError>) -> Result<T, SqlError> {
+        if !self.routine_state.is_nested() && self.open_writes().is_some_and(|writes| writes.needs_confirmation()) {
+            result = Box::pin(self.confirm_result(result)).await;
+        }
         if self.transaction.is_none() {
             self.gateway.table_locks.end(self.pid);
             // The rows of a query are still to come, and may fail.
@@ -100,6 +105,26 @@ impl Session {
         result
     }
 
+    /// Lets no result of a statement through that rests on a lost write, and no error either (R86).
+    async fn confirm_result<T>(&mut self, result: Result<T, SqlError>) -> Result<T, SqlError> {
+        let is_committed_next = result.is_ok() && self.routine_state.running.owns_transaction;
+        let is_canceled = self.routine_state.cancel().is_cancelled();
+        let Some(writes) = self.open_writes() else { return result };
+        if is_committed_next || (is_canceled && result.is_err()) {
+            return result;
+        }
+
+        match writes.confirm_early_answers().await {
+            Err(rejection) if result.is_ok() || matches!(rejection, Rejection::Aborted(_)) => Err(rejection.into()),
+            _ => result,
+        }
+    }
+
+    /// The open transaction's part on the data nodes, once it has written.
+    pub(crate) fn open_writes(&mut self) -> Option<&mut Transaction> {
+        self.transaction.as_mut()?.writes_mut().as_mut()
+    }
+
     /// Gives the running statement a transaction, which its routines share.
     pub(crate) fn share_transaction(&mut self) {
         self.routine_state.running.has_run_routine = true;
@@ -114,6 +139,9 @@ impl Session {
             }
         }
         self.transaction.iter_mut().for_each(OpenTransaction::share);
+        if let Some(writes) = self.open_writes() {
+            writes.allow_early_answers();
+        }
     }
 
     /// Sets the running statement aside. The caller must pass the state to [`Self::resume`].

@@ -137,6 +137,9 @@ impl Session {
     pub(crate) fn begin_statement_writes(&self) -> Transaction {
         let mut writes = self.gateway.begin(self.pid);
         writes.expect_batch(self.incoming_batch);
+        if self.routine_state.running.has_run_routine || self.routine_state.is_nested() {
+            writes.allow_early_answers();
+        }
 
         // R4: the snapshot is no floor for a statement that may have waited since.
         if let BlindStage::Bound(basis) = &self.routine_state.running.blind

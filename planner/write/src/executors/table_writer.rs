@@ -139,7 +139,7 @@ impl WriteExecutor<'_> {
         writer.close();
 
         if let Some(writes) = self.host.transaction_mut().and_then(|open| open.writes_mut().as_mut()) {
-            writes.wait_durable().await?;
+            writes.wait_for_answers().await?;
         }
         commit_own(writer.own.take()).await?;
         Ok(writer.row_count)
@@ -241,7 +241,7 @@ impl WriteExecutor<'_> {
     /// Lets the next check find the writer's rows on their data nodes.
     async fn store_earlier_rows(&mut self, writer: &mut TableWriter) -> Result<(), SqlError> {
         self.send_checked(writer).await?;
-        self.writes(&mut writer.own).wait_durable().await?;
+        self.writes(&mut writer.own).wait_for_answers().await?;
         writer.snapshot.command.0 += 1;
 
         if let Some(tracker) = &mut writer.checks.key_tracker

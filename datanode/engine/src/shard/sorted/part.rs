@@ -67,7 +67,7 @@ impl<D: Disk> ScannedChunk<D> {
         let columns = scan.columns.iter().map(column).collect::<Option<Vec<_>>>();
         let columns = columns.ok_or_else(|| Rejection::Protocol("a scan of a column that is not there".to_owned()))?;
         let all: Vec<usize> = (0..schema.columns.len()).collect();
-        let (tombstones, segments) = (state.chunk_tombstones(), state.segments.clone());
+        let (tombstones, segments) = (state.tombstones_for(&view), state.segments.clone());
         let sought = inner.indexes_of(state.table).sought(scan, &state.common_sort(), &schema);
         let series =
             inner.series_for(&state, MemoryRequest { schema: &schema, columns: &all, bounds: &scan.bounds, strategy });
@@ -206,7 +206,7 @@ impl<D: Disk> ScannedChunk<D> {
         let groups = OpenRowGroup::all(reader, segment, &self.schema, &self.bounds, &self.any_of, &self.view);
         let groups = OpenRowGroup::filter(groups, &self.schema, self.sought.as_ref(), statistics).await?;
         for group in &groups {
-            segment.find_hits_in(reader, group.row_group, &self.tombstones).await?;
+            group.find_hits(&self.tombstones).await?;
         }
         Ok(groups)
     }

@@ -130,7 +130,7 @@ impl DdlExecutor<'_> {
             written.computed += batch.num_rows();
             self.write_rows(table, [batch.slice(0, 0), inserted], stamp, &mut written).await?;
         }
-        self.open_writes()?.wait_durable().await?;
+        self.open_writes()?.wait_for_answers().await?;
         Ok(written)
     }
 

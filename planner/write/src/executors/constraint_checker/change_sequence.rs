@@ -104,7 +104,7 @@ impl ConstraintChecker {
         };
 
         self.write_rows(table, &deleted, &inserted, &snapshot, false).await?;
-        self.writes.wait_durable().await?;
+        self.writes.wait_for_answers().await?;
         self.queue_events(ChangedRows { table: Arc::clone(table), deleted, inserted }).await
     }
 

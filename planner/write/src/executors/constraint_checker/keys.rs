@@ -273,7 +273,7 @@ impl ConstraintChecker {
                 continue;
             }
 
-            self.writes.wait_durable().await?;
+            self.writes.wait_for_answers().await?;
             let now = self.new_snapshot().await?;
             let there = self.find_at(&now, KeyProbe { table, key, rows, hashes: &hashes, needs_rows: false }).await?;
             for hash in hashes.iter().flatten().filter(|hash| !there.by_hash.contains_key(*hash)) {

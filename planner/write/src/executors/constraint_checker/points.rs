@@ -55,7 +55,7 @@ impl ConstraintChecker {
         merging: &mut PointMerge,
     ) -> Result<AdmittedRows, SqlError> {
         // The lookup must find the transaction's earlier rows, which a trigger sends one at a time.
-        self.writes.wait_durable().await?;
+        self.writes.wait_for_answers().await?;
         let offered_hashes = tracker.hashes(rows)?;
         let probes = tracker.probes(table, rows, &offered_hashes, true);
         let mut keys = self.begin_key_locks(&probes).await?;

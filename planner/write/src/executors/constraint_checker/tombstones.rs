@@ -105,7 +105,7 @@ impl ConstraintChecker {
             return Ok(());
         }
 
-        self.writes.wait_durable().await?;
+        self.writes.wait_for_answers().await?;
         let time = table.hypertable().and_then(|hypertable| table.schema.position_of(hypertable.time_column));
         let (positions, times): (Vec<_>, Vec<_>) =
             time.zip(picked).map(|(time, rows)| (time, Arc::clone(rows.column(time)))).into_iter().unzip();
@@ -119,7 +119,7 @@ impl ConstraintChecker {
                 replaced.note_spared(table);
             }
         }
-        Ok(self.writes.wait_durable().await?)
+        Ok(self.writes.wait_for_answers().await?)
     }
 }
 

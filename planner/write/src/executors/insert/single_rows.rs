@@ -148,7 +148,7 @@ impl WriteExecutor<'_> {
 
         self.write_batch(writer, row).await?;
         self.send_checked(writer).await?;
-        self.writes(&mut None).wait_durable().await?;
+        self.writes(&mut None).wait_for_answers().await?;
         self.renew_command(&mut writer.snapshot);
         Ok(())
     }
