@@ -36,6 +36,8 @@ const CALL_TIMEOUT: Duration = Duration::from_millis(1500);
 const SLOW_MEMBER_FACTOR: u32 = 4;
 /// Pause before each question to the other members while the leader is silent. An election takes over a second.
 const SUCCESSOR_PAUSE: Duration = Duration::from_millis(250);
+/// A call that every member has rejected so far starts no attempt in the last sixteenth of its time.
+const LAST_ANSWER_SHARE_INVERSE: u32 = 16;
 const BACKOFF_MIN: Duration = Duration::from_millis(10);
 const BACKOFF_MAX: Duration = Duration::from_millis(200);
 /// Rate of the slowest link for which a proposal waits before it is repeated: 256 kbit/s.
@@ -468,6 +470,8 @@ impl MetaClient {
         let mut is_anybody_there = false;
         let mut slow_member = None;
         let mut backoff = BACKOFF_MIN;
+        // A last attempt without time for its answer would turn a sure rejection into an unknown outcome.
+        let answer_time = deadline.saturating_duration_since(Instant::now()) / LAST_ANSWER_SHARE_INVERSE;
         loop {
             let unavailable = |reason: &str| Rejection::Unavailable(reason.to_owned());
             let Some(address) = self.pick_member() else {
@@ -507,7 +511,8 @@ impl MetaClient {
                     sent = true;
                 }
             }
-            if Instant::now() + backoff >= deadline {
+            let reserve = if sent { Duration::ZERO } else { answer_time };
+            if Instant::now() + backoff + reserve >= deadline {
                 let reason = match (sent, is_anybody_there) {
                     (true, _) => "the meta group gave no answer in time",
                     (false, true) => "the meta group has no leader",

@@ -218,7 +218,6 @@ impl DataNodeLab {
 
     pub async fn write_request(&self, chunk: ChunkId, sequence: u64, rows: &RecordBatch) -> wire::WriteRequest {
         wire::WriteRequest {
-            allows_early_answer: false,
             wire_version: WIRE_VERSION,
             catalog_version: self.view().version().0,
             chunk: Some(self.reference(chunk)),
@@ -238,6 +237,7 @@ impl DataNodeLab {
             lock: None,
             kept_columns: Vec::new(),
             releases_locks: false,
+            allows_early_answer: false,
         }
     }
 
