@@ -8,10 +8,10 @@ mod incoming;
 mod change;
 mod late_releases;
 mod locks;
-mod early_answers;
 
 mod outcomes;
 mod bundles;
+mod early_answers;
 mod placed_rows;
 mod group_progress;
 

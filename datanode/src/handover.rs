@@ -96,7 +96,8 @@ impl PrimaryHandover {
         let remaining: Vec<ChunkId> = self.primaries_to_hand_over().iter().map(|chunk| chunk.id).collect();
         let _closed = self.roles.locks.close_to_newcomers(&remaining);
         let unlocked = async {
-            while !self.roles.locks.holders_in_closed_chunks().is_empty() {
+            let locks = &self.roles.locks;
+            while !locks.holders_in_closed_chunks().is_empty() || locks.has_early_answers_in_closed_chunks() {
                 sleep(LOOK_PAUSE).await;
             }
         };

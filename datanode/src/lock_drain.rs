@@ -105,6 +105,18 @@ mod tests {
         RequestedLocks { exclusive: vec![hash], ..Default::default() }
     }
 
+    #[test]
+    fn a_chunk_is_handed_over_after_the_sync_of_its_early_answers() {
+        let locks = std::sync::Arc::new(NodeLocks::default());
+        let pass = locks.allow_early_answer(BUSY).unwrap();
+        let _closed = locks.close_to_newcomers(&[BUSY, IDLE]);
+        assert!(locks.allow_early_answer(IDLE).is_none());
+        assert_eq!(locks.close_unlocked(), [IDLE]);
+
+        drop(pass);
+        assert_eq!(locks.close_unlocked(), [BUSY]);
+    }
+
     fn with_holder() -> NodeLocks {
         let locks = NodeLocks::default();
         assert!(locks.try_acquire(BUSY, HOLDER, &row(7), None));

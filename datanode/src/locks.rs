@@ -4,6 +4,7 @@
 use std::collections::{HashMap, HashSet};
 use std::ops::RangeInclusive;
 use std::sync::Arc;
+use std::time::Duration;
 
 use meridian_cluster::row_locks::key_share_lock;
 pub use meridian_engine::locks::{LockHashes, RequestedLocks};
@@ -13,6 +14,9 @@ use meridian_proto::{ChunkId, Epoch, Rejection, TransactionId};
 use parking_lot::{Mutex, MutexGuard};
 use tokio::sync::Notify;
 use tokio::time::Instant;
+
+/// Longest time for which early answers delay a handover. Their sync takes far less, unless a replica hangs.
+const EARLY_ANSWERS_WAIT: Duration = Duration::from_millis(500);
 
 #[derive(Default)]
 pub struct NodeLocks {
@@ -29,6 +33,8 @@ pub struct NodeLocks {
     closed: Mutex<HashMap<ChunkId, LockClosure>>,
     /// New transactions that the holders in closed chunks wait for. Locked after `closed`.
     admitted: Mutex<HashSet<TransactionId>>,
+    /// The number of [`EarlyAnswerPass`]es of each chunk that has any. Locked after `closed`.
+    early_answers: Mutex<HashMap<ChunkId, usize>>,
     opened: Notify,
 }
 
@@ -50,6 +56,20 @@ impl Drop for ClosedChunksGuard<'_> {
         self.0.closed().clear();
         self.0.admitted().clear();
         self.0.opened.notify_waiters();
+    }
+}
+
+/// The right to answer a write before its sync. A new primary could lack that write, so a handover waits for it (R86).
+pub struct EarlyAnswerPass(Arc<NodeLocks>, ChunkId);
+
+impl Drop for EarlyAnswerPass {
+    fn drop(&mut self) {
+        let mut counts = self.0.early_answers.lock();
+        let count = counts.get_mut(&self.1).expect("a pass is counted");
+        *count -= 1;
+        if *count == 0 {
+            counts.remove(&self.1);
+        }
     }
 }
 
@@ -300,11 +320,32 @@ impl NodeLocks {
         let table = self.lock();
         let mut closed = self.closed();
 
-        let draining =
-            closed.iter().filter(|(_, to)| matches!(to, LockClosure::ToNewcomers(_))).map(|(chunk, _)| *chunk);
-        let unlocked: Vec<ChunkId> = draining.filter(|chunk| !table.is_locked(*chunk)).collect();
+        let mut unlocked = Vec::new();
+        for (chunk, closure) in closed.iter() {
+            let LockClosure::ToNewcomers(since) = closure else { continue };
+            let awaits_sync = since.elapsed() < EARLY_ANSWERS_WAIT && self.early_answers.lock().contains_key(chunk);
+            if !awaits_sync && !table.is_locked(*chunk) {
+                unlocked.push(*chunk);
+            }
+        }
         closed.extend(unlocked.iter().map(|chunk| (*chunk, LockClosure::ToAll)));
         unlocked
+    }
+
+    /// `None` while the chunk is being handed over.
+    pub fn allow_early_answer(self: &Arc<Self>, chunk: ChunkId) -> Option<EarlyAnswerPass> {
+        let closed = self.closed();
+        if closed.contains_key(&chunk) {
+            return None;
+        }
+
+        *self.early_answers.lock().entry(chunk).or_default() += 1;
+        Some(EarlyAnswerPass(Arc::clone(self), chunk))
+    }
+
+    pub fn has_early_answers_in_closed_chunks(&self) -> bool {
+        let closed = self.closed();
+        self.early_answers.lock().keys().any(|chunk| closed.contains_key(chunk))
     }
 
     /// The transactions that keep closed chunks from being handed over.

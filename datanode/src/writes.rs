@@ -20,7 +20,7 @@ use crate::bridge::ShardLane;
 use crate::floor;
 use crate::gates::GatePass;
 use crate::key_checks::{KeyCheck, KeyLocks};
-use crate::locks::{NodeLocks, ReleaseGuard, lost_locks};
+use crate::locks::{EarlyAnswerPass, NodeLocks, ReleaseGuard, lost_locks};
 use crate::pending_rows::PendingKey;
 use crate::replay_purges::purge_replayed;
 use crate::replica_roles::LocalChunk;
@@ -42,7 +42,7 @@ struct ShardWrite {
     check: KeyCheck,
     locks: Arc<NodeLocks>,
     relies_on_locks: bool,
-    allows_early_answer: bool,
+    early_pass: Option<EarlyAnswerPass>,
     /// Whether its locks or its rows were gone at its arrival, so that only a duplicate succeeds.
     is_orphan: bool,
     /// Whether the commits that its tombstones have seen were logged for it (R19).
@@ -206,6 +206,7 @@ impl DataServiceState {
         let _room = self.write_room(&local, write.rows.len()).await?;
         let held = (self.roles.gates.enter(chunk).await?, own_locks);
 
+        let early_pass = if call.allows_early_answer { self.locks.allow_early_answer(write.chunk) } else { None };
         let check = KeyCheck::new(call.unique_keys, &local, &self.locks, &self.usage);
         let write = ShardWrite {
             write,
@@ -214,7 +215,7 @@ impl DataServiceState {
             check,
             locks,
             relies_on_locks,
-            allows_early_answer: call.allows_early_answer,
+            early_pass,
             is_orphan,
             has_outcomes: false,
             held,
@@ -359,7 +360,7 @@ impl ShardWrite {
             return Ok(None);
         }
 
-        let record = if self.allows_early_answer {
+        let record = if self.early_pass.is_some() {
             shard.append_early(&self.write, &self.kept_columns)?
         } else {
             shard.append_now(&self.write, &self.kept_columns)?
@@ -372,7 +373,7 @@ impl ShardWrite {
             return Ok(Attempt::LacksOutcomes(Box::new(self)));
         };
         if record.is_early() {
-            return Ok(Attempt::Written(record.answer_early(Box::new(self.held))));
+            return Ok(Attempt::Written(record.answer_early(Box::new((self.held, self.early_pass)))));
         }
 
         let written = record.acknowledged().await?;

@@ -89,11 +89,11 @@ impl Transaction {
         }
 
         let view = self.inner.cluster.catalog.current();
-        let (last, earlier) =
+        let (last, earlier): (Vec<_>, Vec<_>) =
             unsent.into_iter().partition(|(header, _)| shares_sync(&view, header.chunk, record_chunk));
 
         self.start_encoded(earlier);
-        let floor = self.store_intents_beside_floor().await?;
+        let floor = self.store_intents_beside_floor(&last).await?;
         self.raise_floor(floor).await?;
         Ok(last)
     }

@@ -5,6 +5,7 @@ use futures::future::join_all;
 use meridian_proto::release::ClusterVersion;
 use meridian_proto::{ChunkId, Rejection, TransactionId, Ts, WIRE_VERSION, wire};
 
+use super::bundles::EncodedWrite;
 use super::{BATCHES_MAX, Inner, RetryBudget, Route, Transaction, wire_transaction};
 
 impl Transaction {
@@ -26,6 +27,11 @@ impl Transaction {
     /// # Errors
     /// `Aborted` if a primary has lost a write batch. The transaction may have read without it.
     pub async fn confirm_early_answers(&mut self) -> Result<(), Rejection> {
+        self.confirm_all_but(&[]).await
+    }
+
+    /// Like [`Self::confirm_early_answers`], while some write batches wait to travel with the commit record (R47).
+    pub(super) async fn confirm_all_but(&mut self, held_back: &[EncodedWrite]) -> Result<(), Rejection> {
         self.allows_early_answers = false;
         self.wait_for_answers().await?;
 
@@ -37,7 +43,8 @@ impl Transaction {
             let chunks: Vec<ChunkId> = self.unconfirmed.iter().copied().take(BATCHES_MAX).collect();
             let mut calls = Vec::with_capacity(chunks.len());
             for chunk in &chunks {
-                let batch_count = self.core.accepted_batches_of(*chunk);
+                let unsent_count = held_back.iter().filter(|(header, _)| header.chunk == *chunk).count();
+                let batch_count = self.core.accepted_batches_of(*chunk) - unsent_count as u32;
                 calls.push(self.inner.confirm_intent(self.id, *chunk, batch_count, self.has_locks_in(*chunk)));
             }
             let answers = join_all(calls).await;

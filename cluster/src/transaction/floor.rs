@@ -11,13 +11,17 @@ use meridian_proto::release::ClusterVersion;
 use meridian_proto::{CatalogVersion, ChunkId, Rejection, Ts, wire};
 
 use super::Transaction;
+use super::bundles::EncodedWrite;
 
 /// A floor, with the catalog version of the oracle's answer.
 pub(super) type Floor = (Ts, CatalogVersion);
 
 impl Transaction {
     /// Waits until the sent write intents and the traces are durable. Returns the floor, if it was found meanwhile.
-    pub(super) async fn store_intents_beside_floor(&mut self) -> Result<Option<Floor>, Rejection> {
+    pub(super) async fn store_intents_beside_floor(
+        &mut self,
+        held_back: &[EncodedWrite],
+    ) -> Result<Option<Floor>, Rejection> {
         let own = self.own_floor();
         // R43: an older data node that makes a write intent wait does not raise its `max_read` afterwards.
         let asks_now = self.inner.cluster.catalog.current().cluster_version() >= ClusterVersion::THIRD;
@@ -26,7 +30,7 @@ impl Transaction {
         let floor = async { if own.is_none() && asks_now { call.await.map(Some) } else { Ok(own) } };
         let stored = async {
             self.start_traces().await?;
-            self.confirm_early_answers().await
+            self.confirm_all_but(held_back).await
         };
         Ok(try_join(stored, floor).await?.1)
     }

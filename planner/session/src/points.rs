@@ -96,6 +96,7 @@ impl Session {
             let mut request = PointRequest { batches, unconfirmed, cancel, has_taken_keys: false };
             let outcome = match caught(self.write_points(&mut request)).instrument(span).await {
                 Err(error) if error.is_conflict() => Ok(PointsOutcome::Outdated),
+                Err(error) => Err(self.blame_lost_write(error).await),
                 outcome => outcome,
             };
 

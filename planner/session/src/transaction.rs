@@ -279,6 +279,7 @@ impl Session {
 
     pub(crate) async fn commit(&mut self) -> Result<(), SqlError> {
         if let Err(error) = self.before_commit().await {
+            let error = self.blame_lost_write(error).await;
             self.notifications.finish(Some(&error));
             self.rollback().await;
             return Err(error);

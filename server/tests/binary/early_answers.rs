@@ -70,6 +70,20 @@ async fn a_loop_reads_its_changes_of_compressed_and_replicated_rows() {
 }
 
 #[tokio::test]
+async fn a_procedure_commits_its_early_and_its_buffered_writes_together() {
+    let node = ServerNode::start();
+    let sql = node.connect().await;
+    sql.run(TABLES).await;
+
+    let add = "UPDATE counters SET n = n + 1 WHERE id = 1";
+    let insert = "INSERT INTO parents VALUES (i); PERFORM count(*) FROM parents; INSERT INTO parents VALUES (-i)";
+    for body in [format!("{add}; {add}; COMMIT; {add}; {add}; ROLLBACK"), format!("{insert}; COMMIT")] {
+        sql.run(&format!("DO $$ BEGIN FOR i IN 1..10 LOOP {body}; END LOOP; END $$")).await;
+    }
+    assert_eq!(sql.rows("SELECT sum(n) FROM counters; SELECT count(*) FROM parents").await, ["20", "20"]);
+}
+
+#[tokio::test]
 async fn a_routine_that_a_restart_interrupts_stores_all_its_rows_or_none() {
     let mut cluster = ServerCluster::start(1, 1);
     let (sql, other) = (cluster.connect().await, cluster.connect().await);

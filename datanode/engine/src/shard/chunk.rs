@@ -282,13 +282,23 @@ impl<D: Disk> ChunkState<D> {
     /// The current tombstones, for a reader of segments.
     pub fn chunk_tombstones(&self) -> ChunkTombstones {
         let list = self.replica.state().tombstones.clone();
-        let schema = Arc::clone(&self.schema);
-        ChunkTombstones { upto: list.newest(), list, early: Vec::new(), schema, time: self.sort.time }
+        ChunkTombstones {
+            upto: list.newest(),
+            list,
+            early: Vec::new(),
+            resolved: BTreeMap::new(),
+            schema: Arc::clone(&self.schema),
+            time: self.sort.time,
+        }
     }
 
     /// The same, for a reader that may have written tombstones itself.
     pub fn tombstones_for(&self, view: &ReaderView) -> ChunkTombstones {
-        ChunkTombstones { early: self.pending.early.tombstones(view), ..self.chunk_tombstones() }
+        let early = self.pending.early.tombstones(view);
+        if early.is_empty() {
+            return self.chunk_tombstones();
+        }
+        ChunkTombstones { early, resolved: view.resolved.clone(), ..self.chunk_tombstones() }
     }
 
     /// The tombstones that may hide rows wrongly, because an older release has erased commit timestamps that they need.

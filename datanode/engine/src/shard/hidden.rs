@@ -1,6 +1,7 @@
 //! Rows of a chunk's segments that tombstones hit. The first reader that uses a row group after a tombstone finds these
 //! rows, and the segment keeps them. A look-up of a few rows tests only those.
 
+use std::collections::BTreeMap;
 use std::ops::Range;
 use std::rc::Rc;
 use std::sync::Arc;
@@ -8,7 +9,7 @@ use std::sync::Arc;
 use arrow::array::BooleanArray;
 use meridian_proto::row_hash::numbers_of_times;
 use meridian_proto::schema::TableSchema;
-use meridian_proto::{ColumnId, CommandId, Lsn};
+use meridian_proto::{ColumnId, CommandId, Lsn, TransactionId, Ts};
 
 use super::hits::TombstoneHit;
 use super::live_segment::LiveSegment;
@@ -36,6 +37,9 @@ pub struct ChunkTombstones {
     pub upto: Lsn,
     /// The reader's own tombstones that were not acknowledged at that time (R86). No segment keeps their hits.
     pub early: Vec<ListedTombstone>,
+    /// The commits that the reader knows, if it has early tombstones. Only those are read before the outcomes that
+    /// they have seen are applied (R19).
+    pub resolved: BTreeMap<TransactionId, Ts>,
     /// The columns that their hashes cover. A hash under another schema may miss its row.
     pub schema: Arc<TableSchema>,
     /// The column that their time ranges refer to.
@@ -137,7 +141,7 @@ impl<F: DiskFile> LiveSegment<F> {
         };
 
         let count = rows.batch.num_rows();
-        let origin = |row: usize| self.origin(&rows, row);
+        let origin = |row: usize| self.origin_for(tombstones, &rows, row);
         let mut candidates = CandidateRows::try_new(&rows.batch, schema, tombstones.time).map_err(flaw)?;
         let mut hits = RowsHit::new();
         for (lsn, tombstone) in matching.singly {
@@ -188,7 +192,7 @@ impl<F: DiskFile> LiveSegment<F> {
     ) -> Result<BooleanArray, EngineError> {
         let mut candidates = CandidateRows::try_new(&rows.batch, &tombstones.schema, tombstones.time).map_err(flaw)?;
         let is_left = |row: usize| {
-            let row = candidates.row(row, self.origin(rows, row)).map_err(flaw)?;
+            let row = candidates.row(row, self.origin_for(tombstones, rows, row)).map_err(flaw)?;
             let is_deleted = tombstones.list.hitting(&row, span).iter().any(|tombstone| tombstone.is_seen(view));
             Ok(Some(!is_deleted && !tombstones.is_deleted_early(&row)))
         };
@@ -208,6 +212,16 @@ impl<F: DiskFile> LiveSegment<F> {
         let names_all = tombstone.rows.hashes.is_none() && tombstone.rows.time.is_none();
         let saw_all = self.run.is_none() && self.stored.commits.is_some_and(|(_, max)| max <= tombstone.snapshot.0);
         self.stored.is_object() && names_all && saw_all
+    }
+
+    /// Like [`Self::origin`], with the commit of a run that only the reader knows so far.
+    pub fn origin_for(&self, tombstones: &ChunkTombstones, rows: &RowGroupRows, row: usize) -> RowOrigin {
+        match self.origin(rows, row) {
+            RowOrigin::Intent(writer, command, None) => {
+                RowOrigin::Intent(writer, command, tombstones.resolved.get(&writer).copied())
+            }
+            origin => origin,
+        }
     }
 
     pub fn origin(&self, rows: &RowGroupRows, row: usize) -> RowOrigin {

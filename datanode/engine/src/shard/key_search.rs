@@ -290,7 +290,8 @@ impl<D: Disk> SegmentSearch<'_, D> {
             let mut tombstones = Vec::new();
             let mut is_deleted = false;
             if let Some(candidates) = &mut candidates {
-                let candidate = candidates.row(row, group.segment.origin(&read, row)).map_err(flaw)?;
+                let candidate =
+                    candidates.row(row, group.segment.origin_for(&self.tombstones, &read, row)).map_err(flaw)?;
                 tombstones = list.hitting(&candidate, LsnSpan { after: Lsn(0), upto: *upto });
                 is_deleted = self.tombstones.is_deleted_early(&candidate);
             }

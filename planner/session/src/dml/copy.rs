@@ -131,6 +131,7 @@ impl DmlExecutor<'_> {
             let written = self.session.write_executor().copy_rows(&mut copy.rows, &batch, &condition).await;
             if let Err(error) = written {
                 let error = without_hidden_row(error, &copy.rows.writer.table, &copy.rows.writer.catalog);
+                let error = self.session.blame_lost_write(error).await;
                 self.undo_triggers(copy.before_triggers).await?;
                 return Err(error);
             }
@@ -154,7 +155,11 @@ impl DmlExecutor<'_> {
         Box::pin(async move {
             let mut copy = self.session.copy.take().ok_or_else(no_copy)?;
             let flushed = self.session.write_executor().flush_copy(&mut copy.rows).await;
-            flushed.map_err(|error| without_hidden_row(error, &copy.rows.writer.table, &copy.rows.writer.catalog))?;
+            if let Err(error) = flushed {
+                let error = without_hidden_row(error, &copy.rows.writer.table, &copy.rows.writer.catalog);
+                return Err(self.session.blame_lost_write(error).await);
+            }
+
             self.session.copy = Some(copy);
             Ok(())
         })

@@ -310,6 +310,10 @@ impl StatementExecutor for RoutineExecutor<'_> {
             if !session.routine_state.level.may_commit {
                 return Err(SqlError::new(INVALID_TRANSACTION_TERMINATION, "invalid transaction termination"));
             }
+            // R86: the routine's variables outlast a rollback, with all that it has read.
+            if !commits {
+                session.confirm_writes().await?;
+            }
             let ended = session.end_implicit(commits).await;
             session.gateway.locks.end(session.pid, true);
             session.open(TransactionExtent::Message);

@@ -83,7 +83,7 @@ impl Session {
 
     /// Ends the transaction that was opened for the statement's routines.
     pub(crate) async fn end_statement<T>(&mut self, mut result: Result<T, SqlError>) -> Result<T, SqlError> {
-        if !self.routine_state.is_nested() && self.open_writes().is_some_and(|writes| writes.needs_confirmation()) {
+        if !self.routine_state.is_nested() && self.unconfirmed_writes().is_some() {
             result = Box::pin(self.confirm_result(result)).await;
         }
         if self.transaction.is_none() {
@@ -105,19 +105,39 @@ impl Session {
         result
     }
 
-    /// Lets no result of a statement through that rests on a lost write, and no error either (R86).
+    /// Lets no result of a client's statement through that rests on a lost write (R86).
     async fn confirm_result<T>(&mut self, result: Result<T, SqlError>) -> Result<T, SqlError> {
-        let is_committed_next = result.is_ok() && self.routine_state.running.owns_transaction;
-        let is_canceled = self.routine_state.cancel().is_cancelled();
-        let Some(writes) = self.open_writes() else { return result };
-        if is_committed_next || (is_canceled && result.is_err()) {
-            return result;
+        match result {
+            // The commit follows, and confirms.
+            Ok(value) if self.routine_state.running.owns_transaction => Ok(value),
+            Ok(value) => self.confirm_writes().await.map(|()| value),
+            Err(error) => Err(self.blame_lost_write(error).await),
+        }
+    }
+
+    /// Waits until the writes with early answers are durable.
+    pub(crate) async fn confirm_writes(&mut self) -> Result<(), SqlError> {
+        if let Some(writes) = self.unconfirmed_writes() {
+            Box::pin(writes.confirm_early_answers()).await?;
+        }
+        Ok(())
+    }
+
+    /// Replaces an error by the loss of a write, which may have caused it.
+    pub(crate) async fn blame_lost_write(&mut self, error: SqlError) -> SqlError {
+        if self.routine_state.cancel().is_cancelled() {
+            return error;
         }
 
-        match writes.confirm_early_answers().await {
-            Err(rejection) if result.is_ok() || matches!(rejection, Rejection::Aborted(_)) => Err(rejection.into()),
-            _ => result,
+        let Some(writes) = self.unconfirmed_writes() else { return error };
+        match Box::pin(writes.confirm_early_answers()).await {
+            Err(lost @ Rejection::Aborted(_)) => lost.into(),
+            _ => error,
         }
+    }
+
+    fn unconfirmed_writes(&mut self) -> Option<&mut Transaction> {
+        self.open_writes().filter(|writes| writes.needs_confirmation())
     }
 
     /// The open transaction's part on the data nodes, once it has written.

@@ -3,6 +3,9 @@
 use std::assert_matches;
 use std::rc::Rc;
 
+use meridian_proto::row_hash::row_hashes;
+use meridian_proto::rows::decode_rows;
+
 use super::*;
 use crate::testing::run;
 
@@ -37,6 +40,27 @@ fn only_later_commands_of_its_transaction_read_an_early_write() {
         shard.confirm_intent(CHUNK, EPOCH, id(1), 3).await.unwrap();
         assert_eq!((sync_count(&shard), Rc::strong_count(&guard)), (before + 1, 1));
         assert_eq!(values_for(&shard, 1, 9).await, [0, 1, 2]);
+    });
+}
+
+#[test]
+fn an_early_tombstone_hides_a_row_of_a_run_whose_outcome_is_deferred() {
+    crate::pace::executor::simulate(4, async {
+        let (_, shard) = open_simulated(4).await;
+        shard.write(write_intent(2, 0, OTHER, 0..3)).await.unwrap();
+        shard.flush().await.unwrap();
+        drop(shard.start_resolve(resolve(2, Some(50)), true).unwrap());
+
+        let row = decode_rows(&rows([1]), &schema().arrow()).unwrap();
+        let hashes = Some(row_hashes(&schema().columns, row.columns(), 1).unwrap());
+        let deleted = Some(Arc::new(DeletedRows { hashes, ..Default::default() }));
+        let delete = ReplicaWrite { deleted, snapshot: Ts(100), ..write_intent(1, 0, CHUNK, []) };
+        assert!(shard.append_early(&delete, &[]).unwrap().is_early());
+
+        let resolved = shard.begin_scan(CHUNK, EPOCH, Ts(100), None).await.unwrap().committed;
+        assert_eq!(resolved, [(id(2), Ts(50))]);
+        let scan = ScanSpec { own: Some((id(1), CommandId(1))), resolved, ..scan_at(100) };
+        assert_eq!(scanned(&shard, scan).await.unwrap().0, [0, 2]);
     });
 }
 
