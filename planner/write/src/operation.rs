@@ -16,7 +16,7 @@ pub struct OperationPlan {
     /// Whether DO UPDATE or the action of a foreign key may call a function that writes. The constraint checker then
     /// needs a transaction that it can lend.
     pub checker_calls_write: bool,
-    /// The events whose statement triggers fire, in their order; none if the database has no trigger.
+    /// The events whose statement triggers fire, in their order; none if the operation can reach no trigger.
     pub events: Vec<TriggerEvent>,
     /// Positions of the columns of SET, for UPDATE OF.
     pub assigned: Vec<usize>,
@@ -44,6 +44,9 @@ pub fn plan_operation(operation: &BoundOperation, catalog: &dyn WriteCatalog) ->
             changes = &merge.matched;
         }
     }
+    if !may_reach_triggers(operation, changes, catalog) {
+        return OperationPlan { assigned: Vec::new(), ..plan };
+    }
     plan.assigned.extend(changes.iter().flat_map(|change| change.assigned.iter().flatten()));
 
     if inserts {
@@ -56,6 +59,21 @@ pub fn plan_operation(operation: &BoundOperation, catalog: &dyn WriteCatalog) ->
         plan.events.push(TriggerEvent::Delete);
     }
     plan
+}
+
+/// Whether the target has triggers, or a table that the actions of foreign keys may change.
+fn may_reach_triggers(operation: &BoundOperation, changes: &[BoundChange], catalog: &dyn WriteCatalog) -> bool {
+    let Some(table) = operation.target() else { return false };
+    if catalog.has_triggers(table) {
+        return true;
+    }
+
+    let reaches =
+        |assigned: Option<&[usize]>| actions_reach(table, assigned, catalog, |other| catalog.has_triggers(other));
+    match operation {
+        BoundOperation::Insert(insert) => insert.update().is_some_and(|update| reaches(Some(&update.assigned))),
+        _ => changes.iter().any(|change| reaches(change.assigned.as_deref())),
+    }
 }
 
 fn checker_calls_write(operation: &BoundOperation, catalog: &dyn WriteCatalog) -> bool {
@@ -82,7 +100,17 @@ fn upsert_writes(insert: &BoundInsert, catalog: &dyn WriteCatalog) -> bool {
 
 /// Whether actions may reach a table whose defaults or checks write. `assigned` is `None` for a DELETE.
 fn actions_write(table: &Table, assigned: Option<&[usize]>, catalog: &dyn WriteCatalog) -> bool {
-    if keys_of(table).next().is_none() || !catalog.has_any_routine() {
+    catalog.has_any_routine() && actions_reach(table, assigned, catalog, |other| constraints_write(other, catalog))
+}
+
+/// Whether the actions of foreign keys may change a table that passes the test.
+fn actions_reach(
+    table: &Table,
+    assigned: Option<&[usize]>,
+    catalog: &dyn WriteCatalog,
+    is_sought: impl Fn(&Table) -> bool,
+) -> bool {
+    if keys_of(table).next().is_none() {
         return false;
     }
     let touches_key = assigned.is_none_or(|assigned| assigned.iter().any(|position| is_in_key(table, *position)));
@@ -99,7 +127,7 @@ fn actions_write(table: &Table, assigned: Option<&[usize]>, catalog: &dyn WriteC
             if !acts || !seen.insert(referring.id) {
                 continue;
             }
-            if constraints_write(&referring, catalog) {
+            if is_sought(&referring) {
                 return true;
             }
             unvisited.push(referring.id);

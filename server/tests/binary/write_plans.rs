@@ -33,6 +33,11 @@ async fn explain_shows_the_plan_that_the_write_then_follows() {
     check_plan(&sql, "INSERT INTO counted VALUES (3), (4)", "sent one by one (a trigger may read the table)").await;
     check_plan(&sql, "UPDATE counted SET id = 0", "Row Order: one by one (a trigger reads the table)").await;
 
+    // A trigger concerns only the writes that can reach its table.
+    sql.run("ALTER TABLE counted ADD owner int REFERENCES keyed ON DELETE CASCADE").await;
+    check_plan(&sql, "UPDATE keyed SET v = 0", "Commit: with the last write").await;
+    check_plan(&sql, "DELETE FROM keyed WHERE id = 2", "the statement may fire triggers").await;
+
     sql.run("PREPARE put AS INSERT INTO keyed VALUES ($1, $2); BEGIN").await;
     let plan = sql.rows("EXPLAIN EXECUTE put (8, 8)").await.join("\n");
     assert!(plan.contains("Batching: buffered, straight from parameters"), "{plan}");

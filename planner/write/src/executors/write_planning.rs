@@ -95,11 +95,12 @@ impl WriteExecutor<'_> {
         let catalog = context.catalog;
         let replaces_rows = operation.changed_table().is_some();
         let may_fire = |table| self.write_catalog(catalog).may_fire_triggers(table, replaces_rows);
+        let plan = plan_operation(operation, &self.write_catalog(catalog));
 
         let mut state = self.state_in(context);
         state.is_pinned = context.stored.is_explained;
-        state.fires_triggers = catalog.triggers().next().is_some() && operation.target().is_some_and(may_fire);
-        state.checker_calls_write = plan_operation(operation, &self.write_catalog(catalog)).checker_calls_write;
+        state.fires_triggers = !plan.events.is_empty() && operation.target().is_some_and(may_fire);
+        state.checker_calls_write = plan.checker_calls_write;
         state.queues_foreign_keys = state.is_pinned || state.fires_triggers || state.checker_calls_write;
 
         if state.queues_foreign_keys && state.scope == TransactionScope::None {

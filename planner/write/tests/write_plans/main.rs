@@ -77,12 +77,14 @@ fn no_write_commits_within_an_open_transaction() {
 #[test]
 fn statement_triggers_fire_for_each_kind_of_change() {
     use TriggerEvent::{Delete, Insert, Update};
-    let merge = "MERGE INTO keyed k USING plain p ON k.id = p.id \
+    let merge = "MERGE INTO triggered k USING plain p ON k.id = p.id \
         WHEN MATCHED AND p.v > 0 THEN DELETE WHEN MATCHED THEN UPDATE SET v = 1 WHEN NOT MATCHED THEN INSERT VALUES (1)";
-    let cases: [(&str, &[TriggerEvent], &[usize]); 4] = [
-        ("INSERT INTO keyed VALUES (1, 2)", &[Insert], &[]),
-        ("INSERT INTO keyed VALUES (1, 2) ON CONFLICT (id) DO UPDATE SET v = 3", &[Insert, Update], &[1]),
-        ("DELETE FROM keyed", &[Delete], &[]),
+    let cases: [(&str, &[TriggerEvent], &[usize]); 6] = [
+        ("INSERT INTO triggered VALUES (1, 2)", &[Insert], &[]),
+        ("INSERT INTO triggered VALUES (1, 2) ON CONFLICT (id) DO UPDATE SET v = 3", &[Insert, Update], &[1]),
+        ("DELETE FROM triggered", &[Delete], &[]),
+        ("DELETE FROM keyed", &[], &[]),
+        ("UPDATE parent SET id = 1", &[], &[]),
         (merge, &[Insert, Update, Delete], &[1]),
     ];
 
