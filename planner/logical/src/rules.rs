@@ -20,6 +20,7 @@ pub(crate) mod dependencies;
 mod group_conditions;
 pub(crate) mod multisets;
 mod signed_zeros;
+mod nested_aggregates;
 pub(crate) mod null_keys;
 mod late_projections;
 mod lost_orders;

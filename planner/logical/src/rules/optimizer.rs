@@ -12,6 +12,7 @@ use datafusion::optimizer::eliminate_duplicated_expr::EliminateDuplicatedExpr;
 use datafusion::optimizer::eliminate_join::EliminateJoin;
 use datafusion::optimizer::push_down_limit::PushDownLimit;
 use datafusion::optimizer::{ApplyOrder, Optimizer, OptimizerConfig, OptimizerRule};
+use datafusion::physical_optimizer::aggregate_statistics::AggregateStatistics;
 use datafusion::physical_optimizer::filter_pushdown::FilterPushdown;
 use datafusion::physical_optimizer::join_selection::JoinSelection;
 use datafusion::physical_optimizer::optimizer::PhysicalOptimizer;
@@ -35,6 +36,7 @@ use super::local_groups::LocalGroups;
 use super::long_chains::SimplifyBalanced;
 use super::long_lists::ShowLists;
 use super::lost_orders::RestoredOrders;
+use super::nested_aggregates::has_filter_over_aggregate;
 use super::null_keys::StrictKeys;
 use super::row_by_row::UnbufferedFilters;
 use super::signed_zeros::SignedZeros;
@@ -149,6 +151,7 @@ impl CheckedRule<PhysicalRule> {
         let has_large_limit = |node: &Plan| Ok(node.fetch().is_some_and(|rows| rows > TOP_GROUPS_MAX));
         if rule.is::<FilterPushdown>() && multiplies_conditions(plan.as_ref())
             || rule.is::<TopKAggregation>() && plan.exists(has_large_limit)?
+            || rule.is::<AggregateStatistics>() && has_filter_over_aggregate(&plan)?
         {
             return Ok(plan);
         }
