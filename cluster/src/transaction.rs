@@ -369,7 +369,7 @@ impl Transaction {
         Ok(rows)
     }
 
-    /// Waits until the transaction can read everything that it has sent. Without early answers it is durable, too (R86).
+    /// Waits until the transaction can read all that it has sent. Without early answers that is durable, too (R86).
     pub async fn wait_for_answers(&mut self) -> Result<(), Rejection> {
         self.join_batches().await;
         self.check_failed()

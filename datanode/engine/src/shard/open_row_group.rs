@@ -69,7 +69,7 @@ impl<D: Disk> OpenRowGroup<D> {
         Ok(left)
     }
 
-    /// Finds the deleted rows that [`Self::scan`] is to hide. Returns the number of rows that were read for the segment.
+    /// Finds the deleted rows that [`Self::scan`] is to hide. Returns the number of rows read for the segment.
     pub async fn find_hits(&self, tombstones: &ChunkTombstones) -> Result<usize, EngineError> {
         if !tombstones.early.is_empty() && self.deleted_early.get().is_none() {
             let rows = Box::pin(self.segment.find_early_hits(&self.reader, self.row_group, tombstones)).await?;
