@@ -275,7 +275,8 @@ impl<D: Disk> SegmentSearch<'_, D> {
     }
 
     async fn add_visible(&mut self, group: &OpenRowGroup<D>, rows: &[usize]) -> Result<(), EngineError> {
-        let (ChunkTombstones { list, upto, schema, time, .. }, view) = (&self.tombstones, &self.search.view);
+        let ChunkTombstones { list, upto, schema, time, .. } = &self.tombstones;
+        let view = &self.search.view;
         // Tombstones name rows by all their columns.
         let has_tombstones = !self.tombstones.is_empty();
         let is_whole = has_tombstones || self.search.wants_whole_rows;

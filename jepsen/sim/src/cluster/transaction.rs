@@ -187,7 +187,8 @@ impl SimTransaction {
 
     /// Waits until the write batches with early answers are durable (R86).
     pub async fn confirm(&mut self) -> Result<(), Rejection> {
-        let (cluster, id) = (self.gateway.cluster(), self.id);
+        let cluster = self.gateway.cluster();
+        let id = self.id;
         for (chunk, grant) in std::mem::take(&mut self.unconfirmed) {
             let batch_count = self.core.accepted_batches_of(chunk);
             let confirm = async move |node: Rc<SimNode>, route| node.confirm(route, id, batch_count, grant).await;

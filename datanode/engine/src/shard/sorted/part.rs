@@ -67,7 +67,8 @@ impl<D: Disk> ScannedChunk<D> {
         let columns = scan.columns.iter().map(column).collect::<Option<Vec<_>>>();
         let columns = columns.ok_or_else(|| Rejection::Protocol("a scan of a column that is not there".to_owned()))?;
         let all: Vec<usize> = (0..schema.columns.len()).collect();
-        let (tombstones, segments) = (state.tombstones_for(&view), state.segments.clone());
+        let tombstones = state.tombstones_for(&view);
+        let segments = state.segments.clone();
         let sought = inner.indexes_of(state.table).sought(scan, &state.common_sort(), &schema);
         let series =
             inner.series_for(&state, MemoryRequest { schema: &schema, columns: &all, bounds: &scan.bounds, strategy });
